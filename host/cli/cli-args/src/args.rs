@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{AddArgs, SpinArgs};
+use super::{AddArgs, DeciderFile, SpinArgs, decider};
 use kgents_config::values::{Address, Label};
 use kgents_types::caller::CallerName;
 
@@ -412,6 +412,9 @@ pub struct CheckArgs {
     /// The mesh folder [default: the running mesh's, else the current folder, else that of the last start]
     #[arg(value_name = "MESH_DIR")]
     pub mesh_dir: Option<PathBuf>,
+    /// Test this component as the decider NAME, instead of the one in mesh.yaml; repeatable
+    #[arg(long, value_name = "NAME=FILE", value_parser = decider::any)]
+    pub decider: Vec<DeciderFile>,
     /// Check the installation in this context of the kubeconfig instead
     #[arg(long, value_name = "NAME", conflicts_with = "mesh_dir")]
     pub context: Option<String>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use kgents_types::caller::CallerName;
 
-use crate::AnyName;
+use crate::{AnyName, DeciderFile, decider};
 
 /// `kgents budget …`
 #[derive(Debug, Subcommand)]
@@ -64,15 +64,20 @@ pub enum PolicyCommand {
         after_help = "Examples:\n  kgents policy explain --as eve invoke planner\n  kgents policy explain --as agent:planner infer gpt-4o\n  kgents policy explain --as agent:planner --on-behalf-of eve invoke payments"
     )]
     Explain(Box<ExplainArgs>),
-    /// List the recorded decisions that another folder's policies would change
-    #[command(after_help = "Examples:\n  kgents policy replay --since 1d --with draft-mesh")]
+    /// List the recorded decisions that other policies or another decider would change
+    #[command(
+        after_help = "Examples:\n  kgents policy replay --since 1d --with draft-mesh\n  kgents policy replay --decider policy=policy.wasm"
+    )]
     Replay {
         /// How much history to replay
         #[arg(long, default_value = "1d", value_name = "TIME", value_parser = humantime::parse_duration)]
         since: Duration,
         /// A mesh folder, or a folder of .cedar files
-        #[arg(long, value_name = "DIR")]
-        with: PathBuf,
+        #[arg(long, value_name = "DIR", required_unless_present = "decider")]
+        with: Option<PathBuf>,
+        /// Candidate policy component; needs write access to the mesh's data folder
+        #[arg(long, value_name = "policy=FILE", value_parser = decider::policy)]
+        decider: Option<DeciderFile>,
     },
 }
 

@@ -11,6 +11,7 @@ mod backup;
 mod card;
 mod cluster;
 mod compliance;
+mod decider;
 mod federation;
 mod governance;
 mod help;
@@ -39,6 +40,7 @@ pub use backup::*;
 pub use card::*;
 pub use cluster::*;
 pub use compliance::*;
+pub use decider::DeciderFile;
 pub use federation::FederationCommand;
 pub use governance::*;
 pub use keys::*;
@@ -404,7 +406,11 @@ pub enum Command {
     )]
     Encoder(ModelCommand),
     /// Diagnose problems with this installation and suggest fixes
-    #[command(after_help = "Examples:\n  kgents check my-mesh")]
+    ///
+    /// Also loads each decider that mesh.yaml replaces, and runs its contract cases.
+    #[command(
+        after_help = "Examples:\n  kgents check my-mesh\n  kgents check --decider health=health.wasm"
+    )]
     Check(CheckArgs),
     /// Print the JSON Schema of a configuration file, or the REST API's OpenAPI document
     #[command(after_help = "Examples:\n  kgents schema mesh > mesh.schema.json")]

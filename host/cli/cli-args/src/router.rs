@@ -8,6 +8,8 @@ use kgents_types::caller::CallerName;
 
 use kgents_config::values::{Example, Label};
 
+use crate::{DeciderFile, decider};
+
 /// `kgents router …`
 #[derive(Debug, Subcommand)]
 pub enum RouterCommand {
@@ -93,7 +95,7 @@ pub enum RouterCommand {
     ///
     /// Works with or without a running mesh.
     #[command(
-        after_help = "Examples:\n  kgents router replay --since 1d --with candidate.yaml\n  kgents schema candidate"
+        after_help = "Examples:\n  kgents router replay --since 1d --with candidate.yaml\n  kgents router replay --decider router=router.wasm\n  kgents schema candidate"
     )]
     Replay(ReplayArgs),
     /// Erase a caller's question text from the routing history and from feedback
@@ -178,8 +180,11 @@ pub struct ReplayArgs {
     #[arg(long, default_value = "1d", value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub since: Duration,
     /// Candidate configuration file (see `kgents schema candidate`)
-    #[arg(long, value_name = "FILE")]
-    pub with: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "decider")]
+    pub with: Option<PathBuf>,
+    /// Candidate router component
+    #[arg(long, value_name = "router=FILE", value_parser = decider::router)]
+    pub decider: Option<DeciderFile>,
 }
 
 /// `kgents router forget`

@@ -27,7 +27,7 @@ pub(super) fn decide(
     settings: &ReplayOverrides,
     record: &RouteRecord,
 ) -> Result<Result<RouteOutcome, Undetermined>, Error> {
-    if settings.has_cards {
+    if settings.needs_text {
         return Ok(Err(Undetermined::Words));
     }
     let removed = match removed(settings, record)? {

@@ -18,6 +18,6 @@ pub struct ReplayOverrides {
     pub policies: Option<Rights>,
     /// The current policies, to check access to a new fallback agent.
     pub today: Option<Rights>,
-    /// Whether cards are added or changed. Every question then needs its text.
-    pub has_cards: bool,
+    /// Whether every question needs its text, because cards or the router change its evidence.
+    pub needs_text: bool,
 }

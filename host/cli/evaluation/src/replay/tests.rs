@@ -161,7 +161,7 @@ fn no_changes() -> ReplayOverrides {
         without: BTreeSet::new(),
         policies: None,
         today: None,
-        has_cards: false,
+        needs_text: false,
     }
 }
 
@@ -308,7 +308,7 @@ fn a_successor_answers_unless_it_is_removed() {
 #[test]
 fn new_cards_need_the_text() {
     let tried = ReplayOverrides {
-        has_cards: true,
+        needs_text: true,
         ..no_changes()
     };
     check(tried, &question(), Err(Undetermined::Words));

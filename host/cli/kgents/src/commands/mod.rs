@@ -20,6 +20,7 @@ mod mcp;
 mod pheromones;
 mod policy;
 mod proposals;
+mod replacements;
 mod requests;
 mod state;
 mod stats;

@@ -1,6 +1,7 @@
 //! `kgents policy`. `check`, `fmt` and `test` read a mesh folder; the others ask the running mesh.
 
 use std::collections::HashMap;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +11,14 @@ use kgents_admin::review::{ReplayRequest, policies};
 use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Origin, SignatureStatus};
 use kgents_engine::FormatError;
+use kgents_mesh::deciders::CANDIDATE_PREFIX;
 use kgents_types::AdminOperation::ReplayPolicies;
 use kgents_types::caller::{CallerName, display_account, display_path};
 use serde_json::{Value, json};
+use tempfile::NamedTempFile;
 
-use super::{Context, failure_of, read_text};
-use crate::cli::{ExplainArgs, FolderArgs, PolicyCommand};
+use super::{Context, failure_of, read_text, replacements};
+use crate::cli::{DeciderFile, ExplainArgs, FolderArgs, PolicyCommand};
 use crate::config::policy_tests::Question;
 use crate::config::walk::{files_below, has_extension};
 use crate::config::{Card, PolicyFile, Problems, folder};
@@ -29,9 +32,11 @@ pub async fn run(command: PolicyCommand, context: &Context) -> Result<Exit, Fail
         PolicyCommand::Fmt { folder, check } => format(&mesh_dir(folder, context)?, check, context),
         PolicyCommand::Test(args) => test(&mesh_dir(args, context)?, context),
         PolicyCommand::Explain(args) => explain(*args, context).await,
-        PolicyCommand::Replay { since, with } => {
-            replay(since, &context.environment.current_dir.join(with), context).await
-        }
+        PolicyCommand::Replay {
+            since,
+            with,
+            decider,
+        } => replay(since, with.as_deref(), decider.as_ref(), context).await,
     }
 }
 
@@ -136,8 +141,10 @@ fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
     validate(&content.policies)?;
     let cluster = content.mesh.cluster.get();
     let trust_domain = content.mesh.trust_domain.get();
+    let decider = up::policy().map_err(invalid)?;
+    replacements::install_configured(decider.replaceable(), Some(dir), context)?;
     let store = PolicyStore::open(
-        up::policy().map_err(invalid)?,
+        decider,
         &up::sources(&content.policies),
         cluster,
         trust_domain,
@@ -281,7 +288,8 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> 
     })
 }
 
-async fn replay(since: Duration, dir: &Path, context: &Context) -> Result<Exit, Failure> {
+/// Reads the policies of `--with`.
+fn candidate_policies(dir: &Path, context: &Context) -> Result<Vec<PolicyFile>, Failure> {
     let files = if dir.join(folder::POLICIES).is_dir() {
         read(dir)?
     } else {
@@ -298,15 +306,60 @@ async fn replay(since: Duration, dir: &Path, context: &Context) -> Result<Exit, 
     if validate(&files)?.is_empty() {
         return Err(invalid(format!("`{}` has no policies", dir.display())));
     }
+    Ok(files)
+}
+
+/// Copies the file of `--decider` into the data folder, until the result is dropped.
+fn candidate_decider(given: &DeciderFile, context: &Context) -> Result<NamedTempFile, Failure> {
+    if context.remote.is_some() {
+        let message = "`--decider` needs the mesh's data folder, since the API takes no component";
+        let failure = Failure::new(Exit::Usage, "USAGE", message);
+        return Err(failure.hint("run the command where the mesh runs"));
+    }
+    let component = replacements::read(given, context)?;
+    // The mesh then finds the machine code in its cache, and compiles nothing.
+    let decider = up::policy().map_err(invalid)?;
+    replacements::install(&component, decider.replaceable(), context)?;
+    let mut builder = tempfile::Builder::new();
+    let file = builder.prefix(CANDIDATE_PREFIX).rand_bytes(24);
+    let file = file.tempfile_in(&context.data_dir);
+    let file = file.and_then(|mut file| file.write_all(&component.wasm).map(|()| file));
+    file.map_err(|error| {
+        let message = format!("cannot write to `{}`: {error}", context.data_dir.display());
+        Failure::new(Exit::Failed, "WRITE", message)
+    })
+}
+
+async fn replay(
+    since: Duration,
+    with: Option<&Path>,
+    decider: Option<&DeciderFile>,
+    context: &Context,
+) -> Result<Exit, Failure> {
+    let current_dir = &context.environment.current_dir;
+    let files = with.map(|dir| candidate_policies(&current_dir.join(dir), context));
+    let files = files.transpose()?;
+    let mesh = context.mesh()?;
+    let copy = decider.map(|given| candidate_decider(given, context));
+    let copy = copy.transpose()?;
+    let name = copy.as_ref().and_then(|copy| copy.path().file_name());
     let request = ReplayRequest {
-        sources: up::sources(&files),
+        sources: files.as_deref().map(up::sources),
+        decider_file: name.map(|name| name.to_string_lossy().into_owned()),
         since_seconds: since.as_secs(),
     };
-    let found: Value = context
-        .mesh()?
+    let found: Value = mesh
         .with_long_timeout()
         .call_route(ReplayPolicies.route(), "", &request)
-        .await?;
+        .await
+        .map_err(|error| {
+            // The mesh knows only the name of the copy.
+            let mut failure = Failure::from(error);
+            if let Some((copy, given)) = request.decider_file.as_ref().zip(decider) {
+                failure.message = failure.message.replace(copy, &given.file);
+            }
+            failure
+        })?;
     context.output.show(&found, |style| {
         let cell = |value: &Value, name: &str| match value.get(name).unwrap_or(&Value::Null) {
             Value::String(caller) if name == "caller" => {

@@ -8,7 +8,7 @@ mod suite;
 pub use kgents_cli_base::signal::{abort_signal, shutdown_signal};
 pub use kgents_listener::serve::serve;
 pub use kgents_mesh::deciders::{
-    pheromones, policy, router, router_of, sidecar as sidecar_deciders, sources, validate_policies,
+    pheromones, policy, router, sidecar as sidecar_deciders, sources, validate_policies,
 };
 pub use kgents_mesh::reflexes::find_active as in_force;
 pub use kgents_mesh::settings::encoder::open_endpoint;
@@ -247,7 +247,7 @@ pub fn issuer(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSettin
 }
 
 /// Converts a server failure to a command failure.
-fn failure(error: kgents_mesh::Failure) -> Failure {
+pub fn failure(error: kgents_mesh::Failure) -> Failure {
     Failure {
         hint: error.hint,
         ..Failure::new(Exit::Failed, error.code, error.message)

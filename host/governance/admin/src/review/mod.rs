@@ -80,6 +80,10 @@ pub struct RevokedIdentity {
     pub diff: String,
 }
 
+/// Loads the policy decider in the named file of the data folder, apart from the active one. Blocks.
+pub type LoadCandidate =
+    Box<dyn Fn(&str) -> Result<kgents_engine::Policy, FolderError> + Send + Sync>;
+
 /// The subsystems and settings that a review uses.
 pub struct Handles {
     /// Authorization, audit events, the state and the clock.
@@ -102,6 +106,8 @@ pub struct Handles {
     pub upstream: Arc<dyn Upstream>,
     /// Scores the risk of a change.
     pub risk_decider: kgents_engine::Agents,
+    /// Loads a policy decider for a replay.
+    pub load_candidate: LoadCandidate,
     /// `kubernetes` of mesh.yaml.
     pub kubernetes: Option<Kubernetes>,
     /// The mesh folder, if there is one.

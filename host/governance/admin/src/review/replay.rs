@@ -1,4 +1,4 @@
-//! Evaluates recorded requests under other policies.
+//! Evaluates recorded requests under other policies, or with another policy decider.
 //!
 //! A request is compared on every action that it needed, and only if the active policies still
 //! give the recorded verdict. It counts as unchanged only if the result cannot depend on data that
@@ -11,8 +11,8 @@ mod recorded;
 mod usage;
 
 use kgents_authorization::{PolicySources, PolicyStore};
-use kgents_engine::LoadError;
 use kgents_engine::deciders::policy::Source;
+use kgents_engine::{LoadError, Replaceable};
 use kgents_types::caller::ANONYMOUS;
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, error_chain};
@@ -25,13 +25,18 @@ use compare::{Comparison, Finding};
 
 const LISTED_MAX: usize = 1000;
 
-/// Policies to evaluate the recorded requests with.
+/// Policies or a policy decider to evaluate the recorded requests with.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplayRequest {
-    /// The policy files to try.
+    /// The policy files to try. Required without `decider_file`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "sources_schema")]
-    pub sources: Vec<Source>,
+    pub sources: Option<Vec<Source>>,
+    /// The name of a policy decider to try, which `kgents policy replay --decider` has put into the
+    /// mesh's data folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decider_file: Option<String>,
     /// How far to look back.
     pub since_seconds: u64,
 }
@@ -77,15 +82,23 @@ pub(crate) struct Change {
 }
 
 pub(crate) fn run(handles: &Handles, request: ReplayRequest) -> Result<Replayed, Failure> {
-    let other = candidate(
-        handles,
-        PolicySources {
-            namespace: None,
-            sources: request.sources,
-        },
-    )
-    .map_err(|error| invalid(error_chain(&error)))?;
-    replay(handles, &other, request.since_seconds)
+    let changed = request.sources.map(|sources| PolicySources {
+        namespace: None,
+        sources,
+    });
+    let Some(file) = request.decider_file else {
+        let changed = changed.ok_or_else(|| invalid("give `sources` or `decider_file`"))?;
+        let other = candidate(handles, changed).map_err(|error| invalid(error_chain(&error)))?;
+        return replay(handles, &other, request.since_seconds);
+    };
+    let decider = (handles.load_candidate)(&file).map_err(|error| {
+        invalid(error_chain(&*error))
+            .hint("run `kgents policy replay --decider` with the data folder of the mesh's leader")
+    })?;
+    let other = handles.policies.with_decider(decider.clone(), changed);
+    let other = other.map_err(|error| invalid(error_chain(&load_error(error))))?;
+    let decider = Some(decider.replaceable());
+    compare_all(handles, &other, decider, request.since_seconds)
 }
 
 /// The policies in force, with one set replaced.
@@ -93,17 +106,31 @@ pub(crate) fn candidate(handles: &Handles, changed: PolicySources) -> Result<Pol
     handles
         .policies
         .with_changed(&[changed])
-        .map_err(|error| match error {
-            LoadError::Problems(problems) => {
-                Error::mistakes(problems.iter().map(kgents_authorization::describe))
-            }
-            LoadError::Engine(error) => error.into(),
-        })
+        .map_err(load_error)
+}
+
+fn load_error(error: LoadError) -> Error {
+    match error {
+        LoadError::Problems(problems) => {
+            Error::mistakes(problems.iter().map(kgents_authorization::describe))
+        }
+        LoadError::Engine(error) => error.into(),
+    }
 }
 
 pub(crate) fn replay(
     handles: &Handles,
     other: &PolicyStore,
+    since_seconds: u64,
+) -> Result<Replayed, Failure> {
+    compare_all(handles, other, None, since_seconds)
+}
+
+/// `decider` is that of `other`, if it is a candidate.
+fn compare_all(
+    handles: &Handles,
+    other: &PolicyStore,
+    decider: Option<&dyn Replaceable>,
     since_seconds: u64,
 ) -> Result<Replayed, Failure> {
     let mut replayed = Replayed::default();
@@ -113,8 +140,17 @@ pub(crate) fn replay(
         .saturating_sub(since_seconds.saturating_mul(1000));
     let (requests, lists) = recorded::since(handles, since_ms, &mut replayed.not_reproducible)?;
     let mut comparison = Comparison::new(handles, other, &lists);
+    if decider.is_some() {
+        comparison.depend_on_any_group();
+    }
     for (request, count, event) in requests {
-        match comparison.of(&request) {
+        let finding = comparison.of(&request);
+        // The mesh would refuse this request, so it must not count as merely not reproducible.
+        if let Some(error) = decider.and_then(Replaceable::recent_failure) {
+            let message = format!("the decider fails on the request of event `{event}`: {error}");
+            return Err(invalid(message));
+        }
+        match finding {
             Finding::Unknown => replayed.not_reproducible += count,
             Finding::Unchanged => replayed.compared += count,
             Finding::Changed((action, resource), decision) => {

@@ -2,6 +2,7 @@
 //! subject, a message and, for a problem, a suggested fix.
 
 mod cluster;
+mod contract;
 mod database;
 mod deciders;
 mod encoder;
@@ -107,7 +108,11 @@ pub async fn run(
     target: Option<Target>,
 ) -> Result<Exit, Failure> {
     let findings = match target {
-        Some(target) => Box::pin(cluster::findings(target)).await,
+        Some(target) => {
+            let mut findings = Box::pin(cluster::findings(target)).await;
+            findings.extend(deciders::replacements(&args.decider, None, context));
+            findings
+        }
         None => local(args, context).await,
     };
     let report = Report {
@@ -182,6 +187,11 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
         findings.extend(trust::issuer_keys(config).await);
     }
     findings.extend(mesh.as_ref().and_then(deciders::remote));
+    findings.extend(deciders::replacements(
+        &args.decider,
+        mesh.as_ref(),
+        context,
+    ));
     findings.extend(mesh.as_ref().and_then(route_cache::shared));
     let on_disk = runtime::OnDisk {
         folder: mesh.as_ref(),

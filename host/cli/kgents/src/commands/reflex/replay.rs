@@ -15,7 +15,7 @@ use super::{ReflexFile, counted};
 use crate::cli::ReflexReplayArgs;
 use crate::clock;
 use crate::commands::progress::Progress;
-use crate::commands::{Context, no_history};
+use crate::commands::{Context, no_history, replacements};
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe, table};
 use crate::up;
@@ -35,6 +35,8 @@ pub fn run(args: &ReflexReplayArgs, context: &Context) -> Result<Exit, Failure> 
         None
     });
     let pheromones = up::pheromones().map_err(|error| failed(error.code(), &error))?;
+    let mesh_dir = replacements::mesh_dir(context);
+    replacements::install_configured(pheromones.replaceable(), mesh_dir.as_deref(), context)?;
     let to_ms = clock::now_ms();
     let since_ms = u64::try_from(args.since.as_millis()).unwrap_or(u64::MAX);
     let span = Span {

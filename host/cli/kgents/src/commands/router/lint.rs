@@ -23,7 +23,7 @@ pub async fn run(args: &LintArgs, context: &Context) -> Result<Exit, Failure> {
         training_input: input,
         tier: Tier::Full,
         encoder: encoder.map_err(|error| failed(&error))?,
-        router: router()?,
+        router: router(mesh_dir.as_deref(), context)?,
         policy: Arc::new(AllowAll::default()),
         calibrate: &[],
     };

@@ -27,8 +27,8 @@ use kgents_types::Payload;
 use kgents_types::error_chain;
 use serde_json::Value;
 
-use super::Context;
 use super::progress::Progress;
+use super::{Context, replacements};
 use crate::cli::{self, RouterCommand, RoutesArgs};
 use crate::client::{self};
 use crate::config::Problems;
@@ -113,7 +113,7 @@ impl Bench {
             training_input: input,
             tier,
             encoder: encoder.map_err(|error| failed(&error))?,
-            router: router()?,
+            router: router(mesh_dir.as_deref(), context)?,
             policy: Arc::new(AllowAll::default()),
             calibrate: &calibrate,
         };
@@ -346,8 +346,11 @@ fn installed(context: &Context) -> Option<Arc<dyn Encode>> {
     }
 }
 
-fn router() -> Result<kgents_engine::Router, Failure> {
-    up::router().map_err(|error| failed(&Error::Decider(error)))
+/// Loads the router of the mesh folder: its replacement, or else the built-in one.
+fn router(mesh_dir: Option<&Path>, context: &Context) -> Result<kgents_engine::Router, Failure> {
+    let router = up::router().map_err(|error| failed(&Error::Decider(error)))?;
+    replacements::install_configured(router.replaceable(), mesh_dir, context)?;
+    Ok(router)
 }
 
 const fn tier(tier: cli::Tier) -> Tier {

@@ -6,18 +6,20 @@ use std::sync::Arc;
 
 use kgents_authorization::PolicyStore;
 use kgents_codecs::Card;
+use kgents_engine::Router;
 use kgents_evaluation::replay::{Replay, ReplayOverrides, Rerouter, Rights, Span, replay, rights};
 use kgents_evaluation::{Error, Plan, Tier, TrainingInput, Trial};
 use kgents_learning::Feedback;
+use kgents_mesh::deciders::DeciderComponent;
 use kgents_nucleus::HISTORY;
 use kgents_ports::Policy;
 use kgents_records::store::Store;
 use kgents_registry::{Embedder, Registry};
 
-use super::{Progress, count, encoder, failed, from_running_mesh};
+use super::{Progress, count, encoder, failed, from_running_mesh, router};
 use crate::cli::ReplayArgs;
 use crate::clock;
-use crate::commands::{Context, failure_of, no_history};
+use crate::commands::{Context, failure_of, no_history, replacements};
 use crate::config::candidate::{self, Read};
 use crate::config::paths::STATE_FILE;
 use crate::config::run::{self, Found};
@@ -28,23 +30,31 @@ use crate::up;
 
 /// How many differences the text output shows. JSON output has all.
 const DIFFERENCES_SHOWN: usize = 20;
+/// The router's interfaces that decide from the recorded evidence.
+const DECIDING: [&str; 3] = ["routing", "contextual", "conversing"];
+/// The interfaces that shape the evidence. Their effect shows only if a question is routed again.
+const SHAPING: [&str; 3] = ["copies", "weighing", "teaching"];
 
 pub async fn run(args: &ReplayArgs, context: &Context) -> Result<Exit, Failure> {
-    let file = context.environment.current_dir.join(&args.with);
-    let read = candidate::read(&file).map_err(|mistakes| invalid(&mistakes))?;
-    let mesh = if needs_mesh(&read) {
+    let current_dir = &context.environment.current_dir;
+    let file = args.with.as_ref().map(|file| current_dir.join(file));
+    let read = file.as_deref().map(candidate::read).transpose();
+    let read = read.map_err(|mistakes| invalid(&mistakes))?;
+    let read = read.unwrap_or_default();
+    let routers = Routers::load(args, &read, context)?;
+    let mesh = if routers.needs_text || needs_mesh(&read) {
         Some(Mesh::of(context).await?)
     } else {
         None
     };
-    if let Some(mesh) = &mesh {
+    if let Some((mesh, file)) = mesh.as_ref().zip(file) {
         let names = mesh.agents.iter().map(|(name, _)| name.as_str());
         match read.unknown_agent_errors(&file, names).as_slice() {
             [] => {}
             strangers => return Err(invalid(strangers)),
         }
     }
-    let tried = tried(&read, mesh.as_ref())?;
+    let tried = tried(&read, &routers, mesh.as_ref(), context)?;
     let now_ms = clock::now_ms();
     let since_ms = u64::try_from(args.since.as_millis()).unwrap_or(u64::MAX);
     let span = Span {
@@ -53,7 +63,9 @@ pub async fn run(args: &ReplayArgs, context: &Context) -> Result<Exit, Failure> 
     };
     let progress = Progress::default();
     let rerouter = || match &mesh {
-        Some(mesh) => mesh.rerouter(&read, &tried, context, &progress).map(Some),
+        Some(mesh) => mesh
+            .rerouter(&read, &routers.today, &tried, context, &progress)
+            .map(Some),
         None => Ok(None),
     };
     let history = context.data_dir.join(HISTORY);
@@ -76,6 +88,58 @@ pub async fn run(args: &ReplayArgs, context: &Context) -> Result<Exit, Failure> 
     })
 }
 
+/// The router that mesh.yaml names, and the one to try.
+struct Routers {
+    today: Router,
+    tried: Router,
+    /// Whether each question must be routed again from its text.
+    needs_text: bool,
+}
+
+impl Routers {
+    fn load(args: &ReplayArgs, read: &Read, context: &Context) -> Result<Self, Failure> {
+        let mesh_dir = replacements::mesh_dir(context);
+        let today = router(mesh_dir.as_deref(), context)?;
+        let of_file = read.candidate.router.clone().zip(read.router.clone());
+        let component = match (&args.decider, of_file) {
+            (Some(given), _) => replacements::read(given, context)?,
+            (None, Some((source, wasm))) => DeciderComponent { source, wasm },
+            (None, None) => {
+                return Ok(Self {
+                    tried: today.clone(),
+                    today,
+                    needs_text: false,
+                });
+            }
+        };
+        let tried = router(None, context)?;
+        replacements::install(&component, tried.replaceable(), context)?;
+        let replaced = [&today, &tried].map(|router| router.replaceable().interfaces());
+        let replaced = replaced.concat();
+        let differs = |name: &&str| replaced.contains(&((*name).to_owned(), true));
+        let mesh = mesh_dir.and_then(|dir| replacements::mesh_file(&dir, context));
+        let has_text = mesh.is_some_and(|mesh| mesh.history.text);
+        let shapes = SHAPING.iter().any(differs);
+        let needs_text = shapes && (has_text || !DECIDING.iter().any(differs));
+        if shapes && !needs_text {
+            context.output.note(
+                "`copies`, `weighing` and `teaching` are not replayed without `history.text` in \
+                 mesh.yaml",
+            );
+        }
+        if differs(&"steering") {
+            let note =
+                "`steering` is not replayed: the history has no failures or pheromones for it";
+            context.output.note(note);
+        }
+        Ok(Self {
+            today,
+            tried,
+            needs_text,
+        })
+    }
+}
+
 /// The current state of the mesh whose history is replayed.
 struct Mesh {
     config: Config,
@@ -96,7 +160,7 @@ impl Mesh {
         // The recorded questions reached a mesh that had already received this feedback.
         input.is_recent = true;
         Ok(Self {
-            policies: policies(&config.policies, &config).ok(),
+            policies: policies(&config.policies, &config, context).ok(),
             config,
             agents,
             training_input: input,
@@ -117,6 +181,7 @@ impl Mesh {
     fn rerouter(
         &self,
         read: &Read,
+        router: &Router,
         tried: &ReplayOverrides,
         context: &Context,
         progress: &Progress,
@@ -144,7 +209,7 @@ impl Mesh {
         Ok(Rerouter {
             today: trial(
                 self.agents.clone(),
-                up::router()?,
+                router.clone(),
                 Arc::clone(&today),
                 fallback.clone(),
             )?,
@@ -168,24 +233,25 @@ fn needs_mesh(read: &Read) -> bool {
         || matches!(candidate.fallback, Some(Some(_)))
 }
 
-fn tried(read: &Read, mesh: Option<&Mesh>) -> Result<ReplayOverrides, Failure> {
+fn tried(
+    read: &Read,
+    routers: &Routers,
+    mesh: Option<&Mesh>,
+    context: &Context,
+) -> Result<ReplayOverrides, Failure> {
     let candidate = &read.candidate;
-    let router = match &read.router {
-        Some(wasm) => up::router_of(wasm),
-        None => up::router(),
-    };
     let rights = |policy: Option<Arc<dyn Policy>>| match (mesh, policy) {
         (Some(mesh), Some(policy)) => mesh.rights(policy).map(Some),
         _ => Ok(None),
     };
     let tried = match (&read.policies, mesh) {
-        (Some(files), Some(mesh)) => Some(policies(files, &mesh.config)?),
+        (Some(files), Some(mesh)) => Some(policies(files, &mesh.config, context)?),
         _ => None,
     };
     let name = |label: &crate::config::values::Label| label.get().to_owned();
     let fallback = candidate.fallback.as_ref();
     Ok(ReplayOverrides {
-        router: router.map_err(|error| failed(&Error::Decider(error)))?,
+        router: routers.tried.clone(),
         accept: candidate.thresholds.accept.map(|accept| accept as f32),
         fallback: fallback.map(|fallback| fallback.as_ref().map(name)),
         without: candidate
@@ -196,14 +262,19 @@ fn tried(read: &Read, mesh: Option<&Mesh>) -> Result<ReplayOverrides, Failure> {
             .collect::<BTreeSet<_>>(),
         policies: rights(tried)?,
         today: rights(mesh.and_then(|mesh| mesh.policies.clone()))?,
-        has_cards: !read.cards.is_empty(),
+        needs_text: routers.needs_text || !read.cards.is_empty(),
     })
 }
 
 /// Loads policies into a store that can evaluate them.
-fn policies(files: &[PolicyFile], config: &Config) -> Result<Arc<dyn Policy>, Failure> {
+fn policies(
+    files: &[PolicyFile],
+    config: &Config,
+    context: &Context,
+) -> Result<Arc<dyn Policy>, Failure> {
     let failure = |problems: String| Failure::new(Exit::Failed, "POLICIES", problems);
     let decider = up::policy().map_err(|error| failure(error.to_string()))?;
+    replacements::install_configured(decider.replaceable(), config.mesh_dir.as_deref(), context)?;
     let cluster = config.mesh.cluster.get();
     let home = config.mesh.trust_domain.get();
     let store = PolicyStore::open(decider, &up::sources(files), cluster, home);
@@ -216,11 +287,7 @@ fn policies(files: &[PolicyFile], config: &Config) -> Result<Arc<dyn Policy>, Fa
 
 /// Loads the configuration of the running mesh, or else of [`Context::default_mesh_dir`].
 pub(super) fn config(context: &Context) -> Result<Config, Failure> {
-    let mesh_dir = match run::find(&context.data_dir) {
-        Found::Running(run) | Found::Stale(run) => run.mesh_dir,
-        Found::Stopped | Found::Unreadable(_) => context.default_mesh_dir(),
-    };
-    config_in(mesh_dir, context)
+    config_in(replacements::mesh_dir(context), context)
 }
 
 /// Loads the configuration in `mesh_dir`, or else in the current folder.

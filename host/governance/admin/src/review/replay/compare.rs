@@ -103,6 +103,11 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Makes events without groups unknown. Another decider may read groups that no policy names.
+    pub fn depend_on_any_group(&mut self) {
+        self.memberships = None;
+    }
+
     pub fn of(&mut self, request: &Request) -> Finding {
         self.find(request).unwrap_or(Finding::Unknown)
     }
