@@ -12,6 +12,7 @@
 #[allow(dead_code, reason = "no account is needed here")]
 #[path = "../../host/wasm/oci/tests/integration/support/docker.rs"]
 mod docker;
+mod exported;
 mod memory;
 mod pods;
 mod push;

@@ -12,6 +12,7 @@
 
 pub mod agent;
 pub mod app;
+pub mod example_decider;
 pub mod generated_trail;
 pub mod http;
 pub mod mesh;

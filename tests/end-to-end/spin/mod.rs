@@ -3,6 +3,7 @@
 
 mod deciders;
 mod export;
+mod exported_deciders;
 mod up;
 
 use kgents_tests::{Mesh, Setup};

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::{DeciderFile, decider};
+
 /// `kgents up -f APP`: runs a Spin application instead of a mesh. The flags match those of
 /// `spin up`, because spin-operator passes them to its executors.
 #[derive(Clone, Debug, Default, Args)]
@@ -33,8 +35,10 @@ pub struct SpinArgs {
 #[derive(Debug, Subcommand)]
 pub enum AppCommand {
     /// Write the gateway and the deciders as a Spin application
+    ///
+    /// Also writes the deciders' interfaces, to DIR/wit.
     #[command(
-        after_help = "Examples:\n  kgents app export suite\n  kgents up my-mesh --gateway-only --env-file suite/.env &\n  cd suite && spin up"
+        after_help = "Examples:\n  kgents app export suite\n  kgents up my-mesh --gateway-only --env-file suite/.env &\n  cd suite && spin up\n  kgents app export suite --decider health=strict_health.wasm --force"
     )]
     Export(AppExportArgs),
     /// Push a Spin application to an OCI registry, as `spin registry push` does
@@ -56,6 +60,9 @@ pub struct AppExportArgs {
     /// The application's folder; created if it does not exist
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
+    /// Replace the decider router, policy, pheromone or health with this component; repeatable
+    #[arg(long = "decider", value_name = "NAME=FILE", value_parser = decider::of_suite)]
+    pub deciders: Vec<DeciderFile>,
     /// Overwrite files that differ, as after an upgrade
     #[arg(long)]
     pub force: bool,

@@ -12,7 +12,6 @@ mod stored;
 pub use candidate::CANDIDATE_PREFIX;
 pub(crate) use candidate::candidate_policy;
 pub use component::DeciderComponent;
-pub(crate) use component::unreadable;
 pub(crate) use error::TransportError;
 pub use error::{ClientError, InvalidPolicies};
 pub(crate) use loader::{Folders, Loader};

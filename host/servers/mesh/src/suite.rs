@@ -52,11 +52,10 @@ pub static DEMO_REFLEX: &[u8] = embedded!("reflexes/deny-secrets.wasm");
 /// Returns the application's files by their relative paths, the manifest last.
 pub fn files(replacements: &[Replacement]) -> Vec<(String, Cow<'_, [u8]>)> {
     let deciders = deciders::OF_SUITE.map(|decider| {
-        let replacement = replacements.iter().find(|one| one.name == decider.name);
-        (
-            decider.name,
-            replacement.map_or(decider.wasm, |one| &one.wasm),
-        )
+        match replacements.iter().find(|one| one.name == decider.name) {
+            Some(replacement) => (replacement.file_stem.as_str(), &*replacement.wasm),
+            None => (decider.name, decider.wasm),
+        }
     });
     let mut files = Vec::new();
     for (name, wasm) in [("gateway", GATEWAY)]
@@ -81,9 +80,15 @@ fn manifest(replacements: &[Replacement]) -> String {
     let start = MANIFEST.find("\nspin_manifest_version").unwrap_or_default();
     let tables = MANIFEST.get(start..).unwrap_or_default().split("\n\n");
     let tables: Vec<&str> = tables.filter(|table| !is_build(table)).collect();
-    let text = format!("{HEADER}{}", tables.join("\n\n"))
+    let mut text = format!("{HEADER}{}", tables.join("\n\n"))
         .replace("target/components/suite/", "components/")
         .replace("target/components/", "components/");
+    for Replacement {
+        name, file_stem, ..
+    } in replacements
+    {
+        text = text.replace(&format!("/{name}.wasm"), &format!("/{file_stem}.wasm"));
+    }
     let digests = deciders::OF_SUITE.into_iter().filter_map(|decider| {
         let digest = match replacements.iter().find(|one| one.name == decider.name) {
             Some(replacement) => replacement.digest.clone(),

@@ -62,6 +62,43 @@ pub fn compose(id: &str, wasm: &Bytes, dependencies: &[Dependency]) -> Result<By
         .map_err(|error| AppError::invalid(location, format!("{:#}", anyhow::Error::new(error))))
 }
 
+/// Joins two components without imports into one, which has the exports of `upper`, and those of
+/// `lower` that `upper` lacks. Spin allows only one dependency for all interfaces of a package.
+///
+/// Fails if an input is not a valid component. `name` names `upper` in the error.
+pub fn overlay(name: &str, upper: &Bytes, lower: &Bytes) -> Result<Bytes, AppError> {
+    catch_unwind(AssertUnwindSafe(|| encode_overlay(upper, lower)))
+        .unwrap_or_else(|_| Err(ComposeError::Panicked))
+        .map(Bytes::from)
+        .map_err(|error| AppError::invalid(name, format!("{:#}", anyhow::Error::new(error))))
+}
+
+fn encode_overlay(upper: &Bytes, lower: &Bytes) -> Result<Vec<u8>, ComposeError> {
+    let mut graph = CompositionGraph::new();
+    let (lower, lower_exports) = register(&mut graph, "lower", lower)?;
+    let (upper, upper_exports) = register(&mut graph, "upper", upper)?;
+    let mut forward = |instance, export: &str, name: &str| {
+        let alias = graph
+            .alias_instance_export(instance, export)
+            .map_err(ComposeError::graph)?;
+        graph.export(alias, name).map_err(ComposeError::graph)
+    };
+    for (index, export) in lower_exports.iter().enumerate() {
+        if upper_exports.contains(export) {
+            // A later export may use its types, and a component must export every type that it uses.
+            forward(lower, export, &format!("replaced{index}"))?;
+        } else {
+            forward(lower, export, export)?;
+        }
+    }
+    for export in &upper_exports {
+        forward(upper, export, export)?;
+    }
+    graph
+        .encode(EncodeOptions::default())
+        .map_err(ComposeError::graph)
+}
+
 /// Lists the imports that each dependency satisfies, in the order of `dependencies`.
 fn imports_by_dependency(
     component_interfaces: &Interfaces,

@@ -59,7 +59,7 @@ pub use app::{
     App, Component, GuestFile, HttpTrigger, Packed, Route, StaticResponse, Target, Variable,
 };
 pub use component::{Interfaces, interfaces};
-pub use compose::{Dependency, compose};
+pub use compose::{Dependency, compose, overlay};
 pub use digest::Digest;
 pub use error::AppError;
 pub use hosts::{AllowedHosts, HostPattern};

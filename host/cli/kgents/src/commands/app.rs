@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr as _;
 
+use kgents_mesh::suite::Replacement;
 use kgents_oci::{Credentials, OciError, Reference, Settings};
 use kgents_spin_app::{AppError, Digest, PackOptions, Packed};
 use kgents_types::error_chain;
@@ -12,7 +13,7 @@ use super::Context;
 use crate::cli::{AppCommand, AppExportArgs, AppPullArgs, AppPushArgs};
 use crate::exit::{Exit, Failure};
 use crate::output::{safe, shell_word};
-use crate::up::write_suite;
+use crate::up::{self, write_suite};
 
 /// The cache of pulled blobs, relative to the data folder.
 const CACHE_DIR: &str = "apps/oci";
@@ -42,14 +43,16 @@ pub async fn run(command: AppCommand, context: &Context) -> Result<Exit, Failure
 }
 
 fn export(args: &AppExportArgs, context: &Context) -> Result<Exit, Failure> {
-    let files = write_suite(&args.dir, args.force)?;
-    let report = serde_json::json!({ "dir": args.dir, "files": files });
+    let replacements = replacements(args)?;
+    let files = write_suite(&args.dir, &replacements, args.force)?;
+    let report = serde_json::json!({ "dir": args.dir, "files": files, "deciders": replacements });
     context.output.show(&report, |_| {
         let kgents = context.environment.invocation(&context.data_dir);
         let dir = args.dir.to_string_lossy();
         let env_file = shell_word(&args.dir.join(".env").to_string_lossy());
+        let replaced: String = replacements.iter().map(describe).collect();
         format!(
-            "wrote the Spin application to {}\nrun it:\n  {kgents} up MESH_DIR --gateway-only \
+            "wrote the Spin application to {}\n{replaced}run it:\n  {kgents} up MESH_DIR --gateway-only \
              --env-file {env_file} &\n  cd {quoted} && spin up\n\
              or push it, and one artifact for each SpinApp:\n  \
              kgents app push -f {quoted} REGISTRY/suite:{}",
@@ -59,6 +62,35 @@ fn export(args: &AppExportArgs, context: &Context) -> Result<Exit, Failure> {
         )
     });
     Ok(Exit::Done)
+}
+
+fn replacements(args: &AppExportArgs) -> Result<Vec<Replacement>, Failure> {
+    let mut replacements: Vec<Replacement> = Vec::new();
+    for decider in &args.deciders {
+        if replacements.iter().any(|other| other.name == decider.name) {
+            let message = format!("--decider names `{}` twice", decider.name);
+            let failure = Failure::new(Exit::Usage, "DECIDER", message);
+            return Err(failure.hint("give one file for each decider"));
+        }
+        replacements.push(Replacement::read(decider.name, &decider.file).map_err(up::failure)?);
+    }
+    Ok(replacements)
+}
+
+fn describe(replacement: &Replacement) -> String {
+    let Replacement {
+        name,
+        digest,
+        unserved,
+        ..
+    } = replacement;
+    if unserved.is_empty() {
+        return format!("replaced the decider {name} with {digest}\n");
+    }
+    format!(
+        "replaced the decider {name} with {digest}, except for {}, which stay built in\n",
+        unserved.join(", ")
+    )
 }
 
 async fn push(args: &AppPushArgs, context: &Context) -> Result<Exit, Failure> {

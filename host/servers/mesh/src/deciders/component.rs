@@ -76,7 +76,7 @@ pub(super) fn configured(
     read.transpose().map_err(|errors| unreadable(&errors))
 }
 
-pub(crate) fn unreadable(errors: &[FileError]) -> anyhow::Error {
+pub(super) fn unreadable(errors: &[FileError]) -> anyhow::Error {
     let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
     anyhow::Error::msg(errors.join("; "))
 }

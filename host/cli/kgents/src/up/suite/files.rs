@@ -2,12 +2,18 @@
 
 use std::path::Path;
 
+use kgents_mesh::suite::Replacement;
+
 use crate::exit::{Exit, Failure};
 
 /// Writes the embedded application, and returns its files. Unless `force` is set, it writes nothing
 /// if a file exists with other contents.
-pub fn write_suite(dir: &Path, force: bool) -> Result<Vec<String>, Failure> {
-    let files = kgents_mesh::suite::files();
+pub fn write_suite(
+    dir: &Path,
+    replacements: &[Replacement],
+    force: bool,
+) -> Result<Vec<String>, Failure> {
+    let files = kgents_mesh::suite::files(replacements);
     let mut outdated = Vec::new();
     for (name, bytes) in &files {
         let path = dir.join(name);
