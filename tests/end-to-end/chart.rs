@@ -1,6 +1,7 @@
 //! Renders the Helm chart with a database, SpinKube and an Ingress. Cluster scenarios install the
 //! first two.
 
+mod deciders;
 mod effects;
 mod kustomize;
 mod refusals;

@@ -18,8 +18,8 @@ const OCTET: &str = r"(25[0-5]|2[0-4][0-9]|[01]?[0-9]?[0-9])";
 const IPV6: &str = r"[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*";
 /// Any name of a folder but `..`.
 const FOLDER: &str = r"([^/.][^/]*|\.([^/.][^/]*)?|\.\.[^/]+)";
-/// A `.wasm` file, or an OCI reference with a digest.
-const COMPONENT: &str = r"[^/].*\.[wW][aA][sS][mM]|\S+/\S+@sha256:[0-9a-fA-F]{64}";
+const WASM_FILE: &str = r"[^/]+\.[wW][aA][sS][mM]";
+const OCI_REFERENCE: &str = r"\S+/\S+@sha256:[0-9a-fA-F]{64}";
 
 /// Rewrites `mesh` in the chart's values.schema.json.
 ///
@@ -91,8 +91,10 @@ fn pattern(format: &str) -> Result<String> {
         "kgents-card-source" => {
             format!(r"^(https?{AFTER_SCHEME}|({FOLDER}/)*[^/]+\.(json|ya?ml))$")
         }
-        "kgents-component" => format!("^({COMPONENT})$"),
-        "kgents-decider" => format!("^({HTTP}{AFTER_SCHEME}|{COMPONENT})$"),
+        "kgents-component" => format!("^(({FOLDER}/)*{WASM_FILE}|{OCI_REFERENCE})$"),
+        "kgents-decider" => {
+            format!("^({HTTP}{AFTER_SCHEME}|({FOLDER}/)*{WASM_FILE}|{OCI_REFERENCE})$")
+        }
         _ => bail!("the format `{format}` needs a pattern in xtask/src/values_schema.rs"),
     })
 }

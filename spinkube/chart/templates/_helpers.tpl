@@ -101,9 +101,21 @@ capabilities: { drop: [ALL] }
 {{ if or .Values.spinkube.enabled .Values.spinkube.serve }}true{{ end }}
 {{- end }}
 
-{{/* The deciders that have a SpinApp of their own, as a JSON list. `mesh.deciders` replaces them. */}}
+{{/*
+The deciders that have a SpinApp of their own, as a JSON list. A URL in `mesh.deciders` takes the
+place of all these SpinApps. A component there runs in the nucleus, in place of its own SpinApp only.
+*/}}
 {{- define "kgents.ownDeciders" -}}
-{{ if and .Values.spinkube.serve (not .Values.mesh.deciders) }}["router", "policy", "pheromone", "health"]{{ else }}[]{{ end }}
+{{- $own := empty .Values.spinkube.serve | ternary (list) (list "router" "policy" "pheromone" "health") -}}
+{{- $sources := .Values.mesh.deciders | default dict -}}
+{{- range $name, $source := kindIs "map" $sources | ternary $sources (dict "all" $sources) -}}
+{{- if regexMatch "^(?i)https?://" ($source | default "") -}}
+{{- $own = list -}}
+{{- else if $source -}}
+{{- $own = without $own $name -}}
+{{- end -}}
+{{- end -}}
+{{ toJson $own }}
 {{- end }}
 
 {{/* `mesh.public_url`, or else the URL of the Ingress; empty without both. `--reuse-values` of an older release has no `ingress`. */}}

@@ -50,6 +50,12 @@ refused, so that one values file can serve installations with and without a feat
   (list $spinkube.serve "with spinkube.serve, which includes it" "spinkube.enabled")
   (list $hasOwnDeciders "with spinkube.serve, which uses spinkube.deciders" "spinkube.deciderReplicas")
 -}}
+{{- range $name := list "router" "policy" "pheromone" "health" -}}
+{{- $path := print "spinkube.deciders." $name -}}
+{{- $_ := set $defaults $path $twoPods -}}
+{{- $isReplaced := and $hasOwnDeciders (not (has $name $hasOwnDeciders)) -}}
+{{- $rows = append $rows (list $isReplaced (printf "with mesh.deciders.%s, which runs in the nucleus" $name) $path) -}}
+{{- end -}}
 
 {{- $warnings := dict -}}
 {{- range $row := $rows -}}

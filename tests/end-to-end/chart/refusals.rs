@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use kgents_config::deciders::{ComponentSource, DeciderSource};
 use kgents_config::values::check_format;
 use kgents_config::{Budget, MeshFile};
 use kgents_tests::process::run;
@@ -18,7 +19,9 @@ const TEXTS: &str = "team-a|Team_A|team.a|-a|a-|a b|USD|usd|EURO|mesh.local|spif
     1.5h|800ms|6m|10|ten|5 parsecs|-5s|loopback|private|public|10.0.0.0/8|10.0.0.1|10.0.0.0/33|\
     300.0.0.1|fd00::/8|fd00::/129|127.0.0.1:8425|[::]:8425|localhost:8425|redis://a.example|\
     rediss://:p@a.example:6379/1|redis://a.example/first|cards/a.json|./a.yml|../a.json|/a.json|\
-    file:///a.json|keys/a.pem";
+    file:///a.json|keys/a.pem|deciders/a.wasm|../a.wasm|/a.wasm|ftp://a.example/a.wasm|r.example/a:1|\
+    r.example/a@sha256:ab|\
+    r.example/a@sha256:abababababababababababababababababababababababababababababababab";
 
 fn kgents_schema(name: &str) -> Value {
     let text = run(Command::new(binary()).args(["schema", name])).unwrap();
@@ -48,7 +51,11 @@ fn accepted_texts(schema: &Value) -> Vec<&'static str> {
 }
 
 fn valid_texts(format: &str) -> Vec<&'static str> {
-    let is_valid = |text: &&str| check_format(format, text).is_ok();
+    let is_valid = |text: &&str| match format {
+        "kgents-decider" => text.parse::<DeciderSource>().is_ok(),
+        "kgents-component" => text.parse::<ComponentSource>().is_ok(),
+        _ => check_format(format, text).is_ok(),
+    };
     TEXTS.split('|').filter(is_valid).collect()
 }
 
