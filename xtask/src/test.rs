@@ -308,12 +308,28 @@ pub fn lint(workspace: &Workspace) -> Result<()> {
     lint("lints: deciders", &mut deciders)?;
     let mut spin = build::cargo_spin(workspace, "clippy", Scope::Tests);
     lint("lints: spin components", &mut spin)?;
+    let mut format = example_decider(workspace, "fmt");
+    step("format: example decider", format.arg("--check"))?;
+    let mut example = example_decider(workspace, "clippy");
+    lint("lints: example decider", example.arg("--release"))?;
     if workspace.lints_in_build {
         let mut build = workspace.cargo_native("build");
         return step("build and lints: native code", build.arg("--all-targets"));
     }
     let mut native = workspace.cargo_native("clippy");
     lint("lints: native code", native.arg("--all-targets"))
+}
+
+/// `cargo SUBCOMMAND` for the example decider, which is outside the workspace. It shares the
+/// compiled macros of wit-bindgen with the tests that build it.
+fn example_decider(workspace: &Workspace, subcommand: &str) -> Command {
+    let folder = workspace.target.join("example-decider");
+    let mut command = workspace.cargo(subcommand);
+    command
+        .current_dir(workspace.root.join("components/health/example"))
+        .env("CARGO_TARGET_DIR", &folder)
+        .env("CARGO_BUILD_BUILD_DIR", &folder);
+    command
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 mod alert_subjects;
 mod connections;
 mod ejection;
+mod example_decider;
 mod pauses;
 mod pheromones;
 mod programs;

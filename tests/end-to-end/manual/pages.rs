@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use kgents_tests::process::{has, run};
-use kgents_tests::{Runtime, binary, root, suite};
+use kgents_tests::{Runtime, binary, example_decider, root, suite};
 
 use super::blocks::{Step, steps};
 use super::shell::Shell;
@@ -18,9 +18,12 @@ const TUTORIAL: &str = "docs/tutorial.md";
 const SPIN_GUIDE: &str = "docs/operate/spin.md";
 /// The guide that needs Keycloak and a browser.
 pub const LOGIN_GUIDE: &str = "docs/guides/team-login.md";
-/// The pages that do not continue the tutorial.
-const RUN_ELSEWHERE: [&str; 8] = [
+/// The guide that needs the real cargo.
+const DECIDER_GUIDE: &str = "docs/guides/replace-a-decider.md";
+/// The pages that do not continue the tutorial, or have a test of their own.
+const RUN_ELSEWHERE: [&str; 9] = [
     TUTORIAL,
+    DECIDER_GUIDE,
     SPIN_GUIDE,
     LOGIN_GUIDE,
     // `coding_agent` runs it with the real programs.
@@ -83,6 +86,24 @@ fn each_concept_page_runs_after_the_tutorial() {
 #[test]
 fn each_guide_runs_after_the_tutorial() {
     run_pages("docs/guides");
+}
+
+#[test]
+fn the_guide_builds_tries_deploys_and_removes_a_decider() {
+    if !(has("bash") && has("python3")) {
+        return;
+    }
+    // Compiles wit-bindgen, which could take longer than a block may.
+    example_decider::component();
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = after_tutorial(home.path(), &binary());
+    let real_home = env::home_dir().unwrap();
+    shell.send(&format!(
+        r#"cargo() {{ HOME='{}' CARGO_TARGET_DIR=target CARGO_BUILD_BUILD_DIR='{}' command cargo "$@"; }}"#,
+        real_home.display(),
+        example_decider::build_folder().display(),
+    ));
+    shell.follow(&read(DECIDER_GUIDE));
 }
 
 #[test]
