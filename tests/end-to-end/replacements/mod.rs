@@ -3,7 +3,7 @@
 pub mod components;
 mod leader;
 mod registry;
-mod replicas;
+mod standbys;
 
 use std::fs;
 

@@ -11,9 +11,15 @@ use crate::replacements::{components, configure, digest, rows, set_key, until_ru
 fn deciders_of_direct_call(pair: &Pair) -> Value {
     until("a direct call", || {
         let name = event_of(&pair.say("hello"));
-        let event = pair.event_with("/metadata/callerEvent", &name);
-        let recorded_by = event["metadata"]["recordedBy"].as_str()?;
-        (recorded_by == pair.parrot.id()).then(|| event["metadata"]["deciders"].clone())
+        let mut event = until("its event", || {
+            let is_of_call = |event: &Value| {
+                let metadata = &event["metadata"];
+                metadata["name"] == *name || metadata["callerEvent"] == *name
+            };
+            pair.mesh.trail().into_iter().find(is_of_call)
+        });
+        let is_direct = event["metadata"]["recordedBy"] == pair.planner.id();
+        is_direct.then(|| event["metadata"]["deciders"].take())
     })
 }
 

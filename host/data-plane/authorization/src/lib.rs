@@ -145,20 +145,32 @@ impl PolicyStore {
             }
             Err(error) => return Err(error),
         };
-        Ok(Self {
+        let first = Generation::new(1, Arc::new(folder), BTreeMap::new());
+        let store = Self::new(decider, first, cluster, trust_domain);
+        *store.problems.lock() = problems;
+        Ok(store)
+    }
+
+    fn new(
+        decider: kgents_engine::Policy,
+        first: Generation,
+        cluster: &str,
+        trust_domain: &str,
+    ) -> Self {
+        Self {
             decider,
-            current: ArcSwap::from_pointee(Generation::new(1, Arc::new(folder), BTreeMap::new())),
+            current: ArcSwap::from_pointee(first),
             next: AtomicU64::new(2),
             cluster: cluster.to_owned(),
             region: None,
             account_owners: Arc::new(|_| None),
             trust_domain: trust_domain.to_owned(),
             answers: quick_cache::sync::Cache::new(CACHE_CAPACITY),
-            problems: Mutex::new(problems),
+            problems: Mutex::default(),
             loading: Mutex::new(()),
             listener: Mutex::new(None),
             failure_logged_at: Mutex::new(None),
-        })
+        }
     }
 
     /// Sets this cluster's region, which policies can read.
@@ -232,13 +244,9 @@ impl PolicyStore {
 
     /// Builds a separate store for a dry run, with `changed` replacing the sets of the same scope.
     pub fn with_changed(&self, changed: &[PolicySources]) -> Result<Self, LoadError> {
-        let other = self.empty(self.decider.clone())?;
         let current = self.current.load();
-        other.current.store(Arc::new(Generation::new(
-            0,
-            Arc::clone(&current.folder),
-            current.namespaces.clone(),
-        )));
+        let same = Generation::new(0, Arc::clone(&current.folder), current.namespaces.clone());
+        let other = self.with_same_settings(self.decider.clone(), same);
         changed.iter().try_for_each(|set| other.load_set(set))?;
         Ok(other)
     }
@@ -249,17 +257,18 @@ impl PolicyStore {
         decider: kgents_engine::Policy,
         changed: Option<PolicySources>,
     ) -> Result<Self, LoadError> {
-        let other = self.empty(decider)?;
+        // The loop replaces the mesh folder's set too.
+        let first = Generation::new(0, Arc::clone(&self.current.load().folder), BTreeMap::new());
+        let other = self.with_same_settings(decider, first);
         let mut sets = self.sources().into_iter().chain(changed);
         sets.try_for_each(|set| other.load_set(&set))?;
         Ok(other)
     }
 
-    /// Returns a store with the same settings and no policies.
-    fn empty(&self, decider: kgents_engine::Policy) -> Result<Self, LoadError> {
-        Ok(Self::open(decider, &[], &self.cluster, &self.trust_domain)?
+    fn with_same_settings(&self, decider: kgents_engine::Policy, first: Generation) -> Self {
+        Self::new(decider, first, &self.cluster, &self.trust_domain)
             .with_account_owners(Arc::clone(&self.account_owners))
-            .in_region(self.region.clone()))
+            .in_region(self.region.clone())
     }
 
     fn load_set(&self, set: &PolicySources) -> Result<(), LoadError> {

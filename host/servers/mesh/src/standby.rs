@@ -125,8 +125,7 @@ impl Standby {
             let telemetry = telemetry.transpose()?;
             let preloaded = block_in_place(|| Preloaded::load(&state))?;
             if let Some(shared) = &shared {
-                let engine = preloaded.deciders.policy.replaceable().engine();
-                shared.replica.lock().engine = Some(engine.clone());
+                shared.replica.lock().policy = Some(preloaded.deciders.policy.clone());
             }
             Ok(Self {
                 run: handler::describe(&config, addresses, &options),

@@ -1,13 +1,14 @@
 //! Merges the edits of the leader's mesh folder into the stored configuration.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 use std::time::SystemTime;
 
 use anyhow::Context as _;
 use kgents_config::folder::{self, AGENTS, BUDGETS, PHEROMONES, POLICIES, REFLEXES, ROUTING};
 use kgents_config::merge::Base;
 use kgents_config::snapshot::{Snapshot, part_of};
-use kgents_config::{Config, MESH_FILE};
+use kgents_config::{Config, MESH_FILE, PolicyFile};
 
 use super::replica::{Replica, is_alone};
 use super::store::Stored;
@@ -166,8 +167,9 @@ impl Replica {
         let changed = files.differences(&self.stored.files);
         for part in BTreeSet::from_iter(changed.iter().map(|path| part_of(path))) {
             let is_valid = match part {
-                POLICIES => folder::read_policies(&copy)
-                    .is_ok_and(|policies| deciders::validate_policies(&policies).is_ok()),
+                POLICIES => {
+                    folder::read_policies(&copy).is_ok_and(|policies| self.can_load(&policies))
+                }
                 BUDGETS => folder::read_budgets(&copy).is_ok(),
                 AGENTS => folder::read_cards(&copy, &self.config.mesh).is_ok(),
                 ROUTING => folder::read_examples(&copy).is_ok(),
@@ -186,6 +188,17 @@ impl Replica {
             }
         }
         Ok(files)
+    }
+
+    /// Whether the next leader could start with these policies. A replacement of the policy decider
+    /// may refuse valid ones.
+    fn can_load(&self, policies: &[PolicyFile]) -> bool {
+        match &self.policy {
+            Some(decider) => decider
+                .load_limited(&deciders::sources(policies), NonZeroUsize::MIN)
+                .is_ok(),
+            None => deciders::validate_policies(policies).is_ok(),
+        }
     }
 
     fn save(&mut self, files: Snapshot) -> anyhow::Result<()> {

@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use kgents_config::merge::{Base, Sides};
 use kgents_config::snapshot::{File, Snapshot};
 use kgents_config::{Config, MESH_FILE, MeshFile, Problems, folder};
-use kgents_engine::Engine;
+use kgents_engine::Policy;
 use kgents_ports::clock::Clock;
 use kgents_storage_backend::postgres::{Database, FolderReport};
 use kgents_storage_backend::{Link, State};
@@ -82,8 +82,8 @@ pub(crate) struct Replica {
     pub(super) new_settings: Option<Arc<File>>,
     pub(super) is_elected: bool,
     pub(super) term: Option<Term>,
-    /// Knows the replaced deciders, once they are loaded.
-    pub engine: Option<Engine>,
+    /// The policy decider, once it is loaded. Its engine knows all replaced deciders.
+    pub policy: Option<Policy>,
     /// `None` if the report is outdated.
     pub(super) report: Option<FolderReport>,
 }
@@ -128,7 +128,7 @@ impl Replica {
             new_settings: None,
             is_elected: false,
             term: None,
-            engine: None,
+            policy: None,
             report: None,
         }))
     }
@@ -292,7 +292,10 @@ impl Replica {
             lead_problem: None,
             deciders: BTreeMap::new(),
         });
-        let replaced = self.engine.as_ref().and_then(Engine::replaced);
+        let replaced = self
+            .policy
+            .as_ref()
+            .and_then(|policy| policy.replaceable().engine().replaced());
         report.deciders = replaced.as_deref().cloned().unwrap_or_default();
         report.lead_problem = lead_problem.filter(|_| !self.is_elected);
         let report = self.report.insert(report);

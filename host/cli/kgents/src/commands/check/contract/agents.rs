@@ -217,7 +217,7 @@ fn failed_call(number: u32) -> explaining::Call {
         event: format!("event-{number}"),
         depth: number.min(1),
         caller: "ada".to_owned(),
-        principal: "spiffe://example.org/users/ada".to_owned(),
+        principal: kgents_types::caller::anonymous_id("example.org"),
         groups: None,
         target: agent(number),
         item: String::new(),

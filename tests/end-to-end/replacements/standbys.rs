@@ -5,7 +5,7 @@ use kgents_tests::{Agent, Mesh, Postgres, Setup, until};
 use serde_json::json;
 
 use super::{
-    allows, call, components, configure, digest, rows, save, set_key, setup, until_running,
+    POLICY, allows, call, components, configure, digest, rows, save, set_key, setup, until_running,
     until_warned,
 };
 use crate::database::standbys::interactions;
@@ -25,7 +25,7 @@ fn a_standby_with_a_stale_folder_runs_the_leaders_decider_and_keeps_it_when_it_l
     first.json(&["agents", "add", &agent.card_url()]);
     assert!(allows(&second, "eve"));
 
-    // The status names a standby that has not switched, and that standby serves no call by its own.
+    // Until the standby has switched, it forwards its calls.
     let wasm = components::policy(&first);
     configure(&first, "policy", &wasm);
     until("the switch", || (!allows(&first, "eve")).then_some(()));
@@ -43,7 +43,9 @@ fn a_standby_with_a_stale_folder_runs_the_leaders_decider_and_keeps_it_when_it_l
     );
     assert!(!allows(&second, "eve"));
 
-    // Neither the standby's folder nor a later file that is unusable lifts the replacement.
+    // Neither the standby's folder, nor a later file that is unusable, nor policies that the
+    // replacement refuses keep the standby from leading with it.
+    first.write("policies/more.cedar", &POLICY.replace("all", "more"));
     save(&first, "deciders/policy.wasm", b"not a component");
     until_warned(&first, "policy", "not a WebAssembly component");
     first.kill();
@@ -69,6 +71,8 @@ fn the_status_names_a_standby_that_does_not_run_the_leaders_decider_yet() {
     });
     let wasm = components::trapping("pheromone");
     standby.signal("STOP");
+    // A paused standby would leave the list after five seconds.
+    server.sql("update kgents_replicas set seen = now() + interval '1 hour'");
     configure(&leader, "pheromone", &wasm);
     let lagging = until("a row of the standby", || {
         rows(&leader, "pheromone").into_iter().nth(1)
