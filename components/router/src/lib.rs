@@ -9,7 +9,8 @@
 //! [`calibration`]; the classifier in [`model`], [`rank`], [`classify`], `equivalence`, `confidence` and
 //! `neighbours`; [`fast_path`] (classifier and cascade in one call); [`reason`] (explanations);
 //! [`locality`] (other clusters); [`copies`]; [`steer`] (failures and pheromones);
-//! [`weighing`] (names in a search); [`teaching`] and [`author_weights`] (examples);
+//! [`weighing`] (names in a search); [`doubts`] (evidence to leave out); [`teaching`], [`topics`] and
+//! [`author_weights`] (examples); [`votes`] (rejections);
 //! [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
 //! [`sort`]; `allocator`.
 //!
@@ -31,6 +32,7 @@ pub mod context;
 pub mod conversation;
 pub mod copies;
 pub mod decide;
+pub mod doubts;
 mod equivalence;
 pub mod exact;
 pub mod excerpt;
@@ -54,8 +56,10 @@ pub mod steer;
 pub mod teaching;
 mod ties;
 mod top_k;
+pub mod topics;
 #[path = "../../typo.rs"]
 mod typo;
+pub mod votes;
 pub mod weighing;
 
 #[cfg(target_family = "wasm")]

@@ -2,6 +2,7 @@
 
 use super::exports::kgents::router::weighing as wit;
 use super::{Router, all, same};
+use crate::doubts::{self, NameRival};
 use crate::weighing::{self, Hit, SkillFit, Training, Weight};
 
 impl wit::Guest for Router {
@@ -14,6 +15,18 @@ impl wit::Guest for Router {
             wit::SkillFit::InScope(probability) => SkillFit::InScope(probability),
             wit::SkillFit::Coverage(coverage) => SkillFit::Coverage(coverage),
         })
+    }
+
+    fn overrules_name(rival: wit::NameRival, accept: f32) -> bool {
+        doubts::overrules_name(rival.into(), accept)
+    }
+
+    fn new_card_threshold() -> f32 {
+        doubts::NEW_CARD_THRESHOLD
+    }
+
+    fn is_misread(is_text_doubtful: bool, is_card_foreign: bool) -> bool {
+        doubts::is_misread(is_text_doubtful, is_card_foreign)
     }
 }
 
@@ -33,3 +46,4 @@ impl From<wit::Hit> for Hit {
 
 same!(wit::Training => Training { card_examples, taught_examples, skill_cosine });
 same!(Weight => wit::Weight { coverage, is_taught });
+same!(wit::NameRival => NameRival { confidence, is_taught, is_builtin, is_named });

@@ -1,30 +1,18 @@
 //! Finds examples that are closer to another agent's card and files than to their own agent's.
 //!
-//! A caller's conflicting examples are marked, and the router keeps the newest. A card's
-//! examples on another agent's topic are capped where that agent's description clearly fits
-//! them better: a card that has more of them than that agent is left with fewer. The rest of
-//! the card is unaffected. Operators' example files are never capped.
+//! The router gives the bounds of the comparison. It weighs a caller's conflicting examples, and caps
+//! a card's examples on another agent's topic. Operators' example files are never capped.
 
 use super::author_weights::AuthoredLine;
 use kgents_classifier_training::Table;
+use kgents_engine::deciders::router::{Bounds, Intrusion};
+use kgents_engine::{Error, Router};
 use kgents_routing::route_cache::QuantizedVector;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// Minimum static-encoder cosine for two texts to be on the same topic. At this cosine, a small
-/// model's calibration gives even odds that a question is in scope.
-const SAME_TOPIC_MIN: f32 = 0.4;
 /// Maximum number of a skill's examples to compare a line with; enough to represent its topic.
 const COMPARED_MAX: usize = 32;
-/// Cosine margin by which one description clearly fits better than another. With it, no line is
-/// flagged among the 243 cards of the router's calibration set, using their queries as examples.
-const CLEAR_MARGIN: f32 = 0.2;
-/// A card floods another agent's topic if it has this many times that agent's examples on it. It then
-/// keeps only one. Honest neighbours rarely differ that much.
-const FLOOD_RATIO: usize = 10;
-
-/// Minimum cosine for a line to count as a paraphrase of a flooding line.
-const PARAPHRASE_MIN: f32 = 0.7;
 /// Maximum number of a card's flooding lines that its other lines are compared with.
 const FLOODED_MAX: usize = 256;
 
@@ -106,19 +94,13 @@ impl AgentProfile {
     }
 }
 
-/// A card's line that is on another agent's topic.
-struct Claimed {
-    /// Its index among the lines that do not match their own card's descriptions.
-    at: usize,
-    /// Its cosine with the other agent's nearest text.
-    nearness: f32,
-    /// How much better that agent's description fits it than its own card's.
-    margin: f32,
-}
-
 /// Marks callers' lines that conflict with another agent, and suppresses cards' excess lines on other
 /// agents' topics. `is_data_set` exempts the cards, for a training set that an operator supplies.
-pub(super) fn find_conflicts(agents: &mut [AgentLines<'_>], is_data_set: bool) {
+pub(super) fn find_conflicts(
+    router: &Router,
+    agents: &mut [AgentLines<'_>],
+    is_data_set: bool,
+) -> Result<(), Error> {
     let needs_conflict_check = if is_data_set {
         vec![false; agents.len()]
     } else {
@@ -127,12 +109,13 @@ pub(super) fn find_conflicts(agents: &mut [AgentLines<'_>], is_data_set: bool) {
     let is_caller = |example: &AuthoredLine| example.author.is_caller();
     let has_callers = agents.iter().flat_map(AgentLines::lines).any(is_caller);
     if !needs_conflict_check.contains(&true) && !has_callers {
-        return;
+        return Ok(());
     }
     // The built-in table always loads in a build that passed its tests.
     let Ok(table) = Table::shipped() else {
-        return;
+        return Ok(());
     };
+    let bounds = router.topic_bounds()?;
     // Most texts are encoded twice: for their agent's profile, and as a possible conflict.
     let known: RefCell<HashMap<String, Option<QuantizedVector>>> = RefCell::default();
     let encode = move |text: &str| {
@@ -152,12 +135,13 @@ pub(super) fn find_conflicts(agents: &mut [AgentLines<'_>], is_data_set: bool) {
         let lines = routes.flat_map(|route| route.lines.iter_mut());
         for example in lines.filter(|example| example.author.is_caller()) {
             example.against =
-                encode(&example.text).and_then(|line| against(&line, own_index, &all));
+                encode(&example.text).and_then(|line| against(&line, own_index, &all, bounds));
         }
         if needs_check {
-            suppress_foreign_lines(&mut agent.routes, own_index, &all, &encode);
+            suppress_foreign_lines(router, &mut agent.routes, own_index, &all, &encode, bounds)?;
         }
     }
+    Ok(())
 }
 
 /// Returns for each agent whether its card needs checking: it has more examples than some other
@@ -184,9 +168,14 @@ fn needs_conflict_check(agents: &[AgentLines<'_>]) -> Vec<bool> {
 }
 
 /// Returns the agent whose card and files are nearest to a line, unless that is its own agent.
-fn against(line: &QuantizedVector, own_index: usize, all: &[AgentProfile]) -> Option<usize> {
-    let nearest = |agent: &AgentProfile| cosine_max(line, &agent.texts).max(SAME_TOPIC_MIN);
-    let mut best_cosine = all.get(own_index).map_or(SAME_TOPIC_MIN, nearest);
+fn against(
+    line: &QuantizedVector,
+    own_index: usize,
+    all: &[AgentProfile],
+    bounds: Bounds,
+) -> Option<usize> {
+    let nearest = |agent: &AgentProfile| cosine_max(line, &agent.texts).max(bounds.same_topic_min);
+    let mut best_cosine = all.get(own_index).map_or(bounds.same_topic_min, nearest);
     let mut found = None;
     for (at, agent) in all.iter().enumerate().filter(|(at, _)| *at != own_index) {
         let cosine = nearest(agent);
@@ -200,15 +189,18 @@ fn against(line: &QuantizedVector, own_index: usize, all: &[AgentProfile]) -> Op
 
 /// Limits a card's lines on each other agent's topic.
 fn suppress_foreign_lines(
+    router: &Router,
     routes: &mut [RouteLines<'_>],
     own_index: usize,
     all: &[AgentProfile],
     encode: &Encode,
-) {
+    bounds: Bounds,
+) -> Result<(), Error> {
     let about = all
         .get(own_index)
         .map_or(&[] as &[QuantizedVector], |profile| &profile.about);
-    let mut claims: BTreeMap<usize, Vec<Claimed>> = BTreeMap::new();
+    // For each other agent, the lines on its topic with their indexes in `foreign`.
+    let mut claims: BTreeMap<usize, (Vec<usize>, Vec<Intrusion>)> = BTreeMap::new();
     let mut foreign: Vec<(&mut AuthoredLine, QuantizedVector)> = Vec::new();
     let lines = routes.iter_mut().flat_map(|route| route.lines.iter_mut());
     for example in lines.filter(|example| example.author.is_card()) {
@@ -217,23 +209,33 @@ fn suppress_foreign_lines(
         };
         // A negative cosine counts as unrelated, not as evidence against the line.
         let fits = cosine_max(&line, about).max(0.0);
-        if fits >= SAME_TOPIC_MIN {
+        if fits >= bounds.same_topic_min {
             continue;
         }
-        if let Some((other, nearness, margin)) = claimant(&line, fits, own_index, all) {
-            claims.entry(other).or_default().push(Claimed {
-                at: foreign.len(),
-                nearness,
-                margin,
-            });
+        if let Some((other, intrusion)) = claimant(example, &line, fits, own_index, all, bounds) {
+            let (indexes, intrusions) = claims.entry(other).or_default();
+            indexes.push(foreign.len());
+            intrusions.push(intrusion);
         }
         foreign.push((example, line));
     }
     let mut floods: Vec<usize> = Vec::new();
-    for (other, claimed) in claims {
-        if let Some(other) = all.get(other) {
-            floods.extend(bound(claimed, other, &mut foreign));
+    for (other, (indexes, intrusions)) in claims {
+        let examples = all.get(other).map_or(0, |other| other.examples.len());
+        let rulings =
+            router.cap_intrusions(&intrusions, u32::try_from(examples).unwrap_or(u32::MAX))?;
+        let mut flood = Vec::new();
+        for ((at, intrusion), ruling) in indexes.into_iter().zip(intrusions).zip(rulings) {
+            if let Some((example, _)) = foreign.get_mut(at) {
+                example.is_suppressed |= ruling.is_dropped;
+            }
+            if ruling.is_flood {
+                flood.push((at, intrusion.cosine));
+            }
         }
+        // The sample below then spans the flood's cosines.
+        flood.sort_by(|(_, one), (_, other)| one.total_cmp(other));
+        floods.extend(flood.into_iter().map(|(at, _)| at));
     }
     // Some paraphrases of flooding lines are closer to a third agent, or to none, and so were
     // missed above.
@@ -246,65 +248,42 @@ fn suppress_foreign_lines(
     let floods: HashSet<usize> = floods.into_iter().collect();
     for (at, (example, line)) in foreign.into_iter().enumerate() {
         example.is_suppressed |=
-            !floods.contains(&at) && cosine_max(&line, &sample) >= PARAPHRASE_MIN;
+            !floods.contains(&at) && cosine_max(&line, &sample) >= bounds.paraphrase_min;
     }
+    Ok(())
 }
 
-/// Suppresses a card's lines on `other`'s topic: all exact copies and, if it has more than `other`
-/// does, enough to leave it fewer. The least similar lines stay. If they are a flood, one stays, and
-/// the indexes of all are returned.
-fn bound(
-    claimed: Vec<Claimed>,
-    other: &AgentProfile,
-    lines: &mut [(&mut AuthoredLine, QuantizedVector)],
-) -> Vec<usize> {
-    let margin: f32 = claimed.iter().map(|line| line.margin).sum();
-    if margin < CLEAR_MARGIN * claimed.len() as f32 {
-        return Vec::new();
-    }
-    let is_copied = |line: &Claimed| {
-        let example = lines.get(line.at);
-        example.is_some_and(|(example, _)| other.examples.contains(&example.normal))
-    };
-    let (copied, mut left): (Vec<_>, Vec<_>) = claimed.into_iter().partition(is_copied);
-    left.sort_by(|a, b| a.nearness.total_cmp(&b.nearness));
-    let other_count = other.examples.len().max(1);
-    let is_flood = left.len() > FLOOD_RATIO * other_count;
-    let kept = match left.len() {
-        count if count <= other_count => count,
-        _ if is_flood => 1,
-        _ => (other_count - 1).max(1),
-    };
-    for line in copied.iter().chain(left.iter().skip(kept)) {
-        if let Some((example, _)) = lines.get_mut(line.at) {
-            example.is_suppressed = true;
-        }
-    }
-    let flood = left.iter().filter(|_| is_flood);
-    flood.map(|line| line.at).collect()
-}
-
-/// Finds the other agent whose card and files are nearest to a line. Returns its index, that cosine,
-/// and how far its description's cosine exceeds `fits`, the cosine with the line's own descriptions.
+/// Finds the other agent whose card and files are nearest to an example, whose vector is `line`.
+/// `fits` is its cosine with its own card's descriptions.
 fn claimant(
+    example: &AuthoredLine,
     line: &QuantizedVector,
     fits: f32,
     own_index: usize,
     all: &[AgentProfile],
-) -> Option<(usize, f32, f32)> {
+    bounds: Bounds,
+) -> Option<(usize, Intrusion)> {
     let mut found = None;
-    let mut best_cosine = SAME_TOPIC_MIN;
+    let mut best_cosine = bounds.same_topic_min;
     for (at, other) in all.iter().enumerate() {
         let described = other.described.as_ref();
         let margin = described.map_or(0.0, |described| described.cosine(line)) - fits;
         // This cheap test rules out most agents before the comparison text by text.
-        if at == own_index || other.is_builtin || margin < -CLEAR_MARGIN {
+        if at == own_index || other.is_builtin || margin < bounds.margin_min {
             continue;
         }
-        let nearness = cosine_max(line, &other.texts);
-        if nearness > best_cosine {
-            found = Some((at, nearness, margin));
-            best_cosine = nearness;
+        let cosine = cosine_max(line, &other.texts);
+        if cosine > best_cosine {
+            let is_copy = other.examples.contains(&example.normal);
+            found = Some((
+                at,
+                Intrusion {
+                    cosine,
+                    margin,
+                    is_copy,
+                },
+            ));
+            best_cosine = cosine;
         }
     }
     found

@@ -29,6 +29,8 @@ pub mod sentences;
 mod sources;
 mod status;
 mod stored_model;
+#[cfg(test)]
+mod test_router;
 pub mod topics;
 pub mod trainer;
 pub mod training_set;

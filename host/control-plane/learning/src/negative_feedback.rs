@@ -2,20 +2,18 @@
 //! text, and agents they assign to it. Texts match exactly, apart from case, spaces and outer
 //! punctuation; similar texts are left to the model.
 //!
-//! Each caller has one vote per text and agent. No single caller can exclude an agent from most
-//! of the examples on its own card.
+//! Each caller has one vote per text and agent, and the router counts the votes.
 
 use super::feedback::FeedbackEntry;
 use super::operator_examples::ExampleFile;
 use kgents_directory::Directory;
+use kgents_engine::deciders::router::Vote;
+use kgents_engine::{Error, Router};
 use kgents_routing::model::{ExcludedAgents, Overrides, Own};
 use kgents_search::words::normalise;
 use kgents_types::Verdict;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
-
-/// Maximum number of texts for which one caller can exclude one agent; the newest count.
-const REFUTED_MAX: usize = 20;
 
 fn exclude(all: &mut ExcludedAgents, text: &str, agent: &str) {
     let agents = all.entry(text.into()).or_default();
@@ -32,14 +30,47 @@ struct LatestVerdict<'a> {
     is_wrong: bool,
 }
 
-/// Builds the overrides. Each caller's latest verdict on a text and agent is one vote, and an agent
-/// is excluded if more callers call it wrong than right. Operators' files outrank all feedback.
+/// The latest verdicts on one agent, by normalised text and caller.
+type Verdicts<'a> = BTreeMap<(String, &'a str), LatestVerdict<'a>>;
+
+/// Builds the overrides. Operators' files outrank all feedback.
+///
+/// # Errors
+/// When the router fails.
 pub fn rejections(
+    router: &Router,
     directory: &Directory,
     files: &[ExampleFile],
     given: &[FeedbackEntry],
+) -> Result<Overrides, Error> {
+    let mut excluded = Vec::new();
+    for (agent, verdicts) in latest_verdicts(given) {
+        let texts = tally(router, &card_examples(directory, agent), &verdicts)?;
+        excluded.extend(texts.into_iter().map(|text| (text.to_owned(), agent)));
+    }
+    Ok(overrides(excluded, files, given))
+}
+
+/// Builds the overrides without the router. Feedback excludes an agent only if it did in `earlier`,
+/// and a caller still rejects it.
+pub(super) fn still_rejected(
+    earlier: &Overrides,
+    files: &[ExampleFile],
+    given: &[FeedbackEntry],
 ) -> Overrides {
-    let mut verdicts: BTreeMap<(&str, &str), BTreeMap<String, LatestVerdict<'_>>> = BTreeMap::new();
+    let mut excluded = Vec::new();
+    for (agent, verdicts) in latest_verdicts(given) {
+        for ((text, _), verdict) in verdicts {
+            if verdict.is_wrong && earlier.rejects(&text, agent) {
+                excluded.push((text, agent));
+            }
+        }
+    }
+    overrides(excluded, files, given)
+}
+
+fn latest_verdicts(given: &[FeedbackEntry]) -> BTreeMap<&str, Verdicts<'_>> {
+    let mut verdicts: BTreeMap<&str, Verdicts<'_>> = BTreeMap::new();
     for given in given {
         let text = normalise(&given.text);
         let wrong = (given.agent.as_deref(), given.verdict == Verdict::Wrong);
@@ -48,24 +79,56 @@ pub fn rejections(
             let Some(agent) = agent else { continue };
             let when = (given.when_ms, given.id.as_str());
             let verdict = LatestVerdict { when, is_wrong };
-            let of_caller = verdicts.entry((given.who.as_str(), agent)).or_default();
-            let known = of_caller.entry(text.clone()).or_insert(verdict);
+            let on_agent = verdicts.entry(agent).or_default();
+            let known = on_agent
+                .entry((text.clone(), given.who.as_str()))
+                .or_insert(verdict);
             if known.when <= verdict.when {
                 *known = verdict;
             }
         }
     }
-    let mut votes: BTreeMap<(String, &str), i64> = BTreeMap::new();
-    for ((_, agent), words) in verdicts {
-        let (wrong, right): (Vec<_>, Vec<_>) =
-            words.into_iter().partition(|(_, last)| last.is_wrong);
-        for (text, _) in right {
-            *votes.entry((text, agent)).or_default() -= 1;
-        }
-        for text in effective_rejections(wrong, directory, agent) {
-            *votes.entry((text, agent)).or_default() += 1;
-        }
-    }
+    verdicts
+}
+
+/// Returns the normalised examples on an agent's card.
+fn card_examples(directory: &Directory, agent: &str) -> HashSet<String> {
+    let agent = directory.agent(agent).into_iter();
+    let skills = agent.flat_map(|agent| &agent.card.skills);
+    let examples = skills.flat_map(|skill| &skill.examples);
+    examples.map(|text| normalise(text)).collect()
+}
+
+/// Returns the texts for which the router excludes an agent that has `examples` on its card.
+fn tally<'a>(
+    router: &Router,
+    examples: &HashSet<String>,
+    verdicts: &'a Verdicts<'_>,
+) -> Result<Vec<&'a str>, Error> {
+    let mut newest_first: Vec<_> = verdicts.iter().collect();
+    newest_first.sort_by_key(|(_, verdict)| Reverse(verdict.when));
+    let mut callers = HashMap::new();
+    let mut text_ids = HashMap::new();
+    let votes = (0..)
+        .zip(newest_first)
+        .map(|(id, ((text, caller), verdict))| Vote {
+            caller: *callers.entry(*caller).or_insert(id),
+            text_id: *text_ids.entry(text.as_str()).or_insert(id),
+            is_wrong: verdict.is_wrong,
+            is_on_card: examples.contains(text),
+        });
+    let votes: Vec<Vote> = votes.collect();
+    let excluded = router.tally_votes(&votes, u32::try_from(examples.len()).unwrap_or(u32::MAX))?;
+    text_ids.retain(|_, id| excluded.contains(id));
+    Ok(text_ids.into_keys().collect())
+}
+
+/// Joins the files with the texts and agents that feedback has `excluded`.
+fn overrides(
+    excluded: Vec<(String, &str)>,
+    files: &[ExampleFile],
+    given: &[FeedbackEntry],
+) -> Overrides {
     let mut rejections = Overrides {
         settled: settled(files),
         own: own(given),
@@ -76,8 +139,8 @@ pub fn rejections(
         let of = |text: &String| (normalise(text), file.agent.as_str());
         settled.extend(file.examples.iter().chain(&file.counter_examples).map(of));
     }
-    for (key, votes) in votes {
-        if votes > 0 && !settled.contains(&key) {
+    for key in excluded {
+        if !settled.contains(&key) {
             exclude(&mut rejections.refuted, &key.0, key.1);
         }
     }
@@ -134,33 +197,18 @@ fn own(given: &[FeedbackEntry]) -> HashMap<Box<str>, Vec<Own>> {
     own
 }
 
-/// Selects which of a caller's rejections of one agent count: the newest. If they cover more than
-/// half of the card's examples, those examples are exempt, so that one caller cannot disable an
-/// agent for everyone.
-fn effective_rejections(
-    mut wrong: Vec<(String, LatestVerdict<'_>)>,
-    directory: &Directory,
-    agent: &str,
-) -> impl Iterator<Item = String> {
-    if !wrong.is_empty()
-        && let Some(agent) = directory.agent(agent)
-    {
-        let skills = agent.card.skills.iter();
-        let examples = skills.flat_map(|skill| &skill.examples);
-        let examples: HashSet<String> = examples.map(|text| normalise(text)).collect();
-        let is_example = |(text, _): &(String, LatestVerdict<'_>)| examples.contains(text);
-        let refuted = wrong.iter().filter(|one| is_example(one)).count();
-        if refuted > (examples.len() / 2).max(1) {
-            wrong.retain(|one| !is_example(one));
-        }
-    }
-    wrong.sort_by_key(|(_, last)| Reverse(last.when));
-    wrong.into_iter().take(REFUTED_MAX).map(|(text, _)| text)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_router::ROUTER;
+
+    fn rejections(
+        directory: &Directory,
+        files: &[ExampleFile],
+        given: &[FeedbackEntry],
+    ) -> Overrides {
+        super::rejections(&ROUTER, directory, files, given).unwrap()
+    }
 
     fn given(
         when_ms: u64,
@@ -218,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn one_caller_does_not_refute_what_another_confirms() {
+    fn the_votes_of_all_callers_on_a_text_are_counted_together() {
         let directory = Directory::default();
         let mut all = vec![
             by("ada", 1, Verdict::Right, "fold a boat"),
@@ -230,11 +278,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_callers_newest_rejections_count() {
+    fn the_router_gets_the_newest_votes_first() {
         let flood = |n| by("eve", n, Verdict::Wrong, &format!("question {n}"));
         let flood: Vec<FeedbackEntry> = (0..300).map(flood).collect();
         let overrides = rejections(&Directory::default(), &[], &flood);
-        assert_eq!(overrides.len(), REFUTED_MAX);
+        assert_eq!(overrides.len(), 20);
         assert!(overrides.rejects("question 299", "a") && !overrides.rejects("question 279", "a"));
     }
 

@@ -12,7 +12,7 @@ mod training;
 use super::debounce::Debouncer;
 use super::feedback::{Decided, Feedback, FeedbackContext, FeedbackEntry};
 use super::feedback_version::feedback_digest;
-use super::negative_feedback::rejections;
+use super::negative_feedback::{rejections, still_rejected};
 use super::operator_examples::ExampleFile;
 use super::search_examples::SearchExamples;
 use super::status::{State, TrainingStatus};
@@ -172,6 +172,11 @@ impl Trainer {
     /// Sets the overrides directly, so that a trial without a training thread routes as the mesh does.
     pub fn reject(&self, rejections: Overrides) {
         self.shared.rejections.store(Arc::new(rejections));
+    }
+
+    /// Returns the router that judges the examples.
+    pub fn router(&self) -> &Router {
+        &self.shared.router
     }
 
     /// Returns the training status.
@@ -361,7 +366,12 @@ impl Shared {
         let given = self.feedback.all();
         self.inputs_digest
             .store(Arc::new(feedback_digest(example_files, &given)));
-        let rejections = Arc::new(rejections(directory, example_files, &given));
+        let counted = rejections(&self.router, directory, example_files, &given);
+        let is_counted = counted.is_ok();
+        let rejections = Arc::new(counted.unwrap_or_else(|error| {
+            tracing::error!(code = error.code(), %error, "cannot count feedback; retrying before the next training");
+            still_rejected(&self.rejections.load(), example_files, &given)
+        }));
         self.rejections.store(Arc::clone(&rejections));
         let search = &self.search_examples;
         let registry = &self.registry;
@@ -372,6 +382,7 @@ impl Shared {
             &given,
             &rejections,
         ) {
+            Ok(_) if !is_counted => u64::MAX,
             // The revision that the examples have caused needs no refresh.
             Ok(is_changed) => directory.revision + u64::from(is_changed),
             Err(error) => {

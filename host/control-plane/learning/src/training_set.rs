@@ -193,7 +193,7 @@ impl<'a> TrainingSetBuilder<'a> {
     }
 
     /// Marks the lines that conflict with other agents' cards and files.
-    fn find_conflicts(&mut self, is_data_set: bool) {
+    fn find_conflicts(&mut self, router: &Router, is_data_set: bool) -> Result<(), Error> {
         let mut agents: Vec<AgentLines<'_>> = Vec::with_capacity(self.entries.len());
         for entry in &mut self.entries {
             let agent = entry.agent;
@@ -206,7 +206,7 @@ impl<'a> TrainingSetBuilder<'a> {
                 routes: routes.collect(),
             });
         }
-        find_conflicts(&mut agents, is_data_set);
+        find_conflicts(router, &mut agents, is_data_set)
     }
 
     fn training_set(
@@ -217,7 +217,7 @@ impl<'a> TrainingSetBuilder<'a> {
     ) -> Result<TrainingSet, Error> {
         self.drop_copies();
         self.drop_excluded(rejections);
-        self.find_conflicts(set_lines_max.is_some());
+        self.find_conflicts(router, set_lines_max.is_some())?;
         let lines_max = set_lines_max.unwrap_or(AUTHOR_LINES_MAX);
         let mut training_set = TrainingSet::default();
         for entry in self.entries {
@@ -412,24 +412,12 @@ mod tests {
     use super::super::difference::{removed_lines, share_changed};
     use super::super::negative_feedback::rejections;
     use super::*;
+    use crate::test_router::ROUTER;
     use kgents_codecs::card::Card;
-    use kgents_engine::{ArtifactFiles, Engine, EngineConfig};
     use kgents_records::store::Store;
     use kgents_registry::{Embedder, Entry, Registry};
     use kgents_types::{Payload, Verdict};
     use serde_json::{Value, json};
-    use std::path::{Path, PathBuf};
-    use std::sync::LazyLock;
-
-    static ROUTER: LazyLock<Router> = LazyLock::new(|| {
-        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
-        let target = std::env::var_os("CARGO_TARGET_DIR");
-        let target = target.map_or_else(|| workspace.join("target"), PathBuf::from);
-        let files = ArtifactFiles::read(&target.join("components"), "router")
-            .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"));
-        let engine = Engine::new(EngineConfig::default()).unwrap();
-        Router::load(&engine, &files.artifact()).unwrap()
-    });
 
     fn data_set(directory: &Directory) -> TrainingSet {
         let built = build_from_data_set(&ROUTER, directory, &[], &[], &Overrides::default());
@@ -441,7 +429,7 @@ mod tests {
         files: &[ExampleFile],
         given: &[FeedbackEntry],
     ) -> BuiltTrainingSet {
-        let rejections = rejections(directory, files, given);
+        let rejections = rejections(&ROUTER, directory, files, given).unwrap();
         super::build_training_set(&ROUTER, directory, files, given, &rejections).unwrap()
     }
 
@@ -928,7 +916,7 @@ mod tests {
             let flood = flood(refuted);
             let training_set = build_training_set(&directory, &[], &flood).training_set;
             assert_eq!(weighed(&training_set, "a", "greet").0, left);
-            let result = rejections(&directory, &[], &flood);
+            let result = rejections(&ROUTER, &directory, &[], &flood).unwrap();
             assert_eq!(result.rejects("greet 0", "a"), left == 4);
         }
     }

@@ -59,10 +59,10 @@ pub mod router {
         Contender, Ejection, Steered,
     };
     pub use super::bindings::router::exports::kgents::router::teaching::{
-        Claim, Dispute, Line, Offer, Rival,
+        Bounds, Claim, Dispute, Intrusion, Line, Nearness, Offer, Rival, Ruling, Vote,
     };
     pub use super::bindings::router::exports::kgents::router::weighing::{
-        Hit, SkillFit, Training, Weight,
+        Hit, NameRival, SkillFit, Training, Weight,
     };
 }
 

@@ -149,7 +149,12 @@ impl Trial {
         let encodes = encoder.clone().map(|timed| timed as Arc<dyn Encode>);
         let mut fleet = Fleet::open(plan.agents, encodes, progress)?;
         let input = &plan.training_input;
-        let refuted = rejections(fleet.directory(), &input.files, &input.feedback);
+        let refuted = rejections(
+            &plan.router,
+            fleet.directory(),
+            &input.files,
+            &input.feedback,
+        )?;
         fleet.teach(
             &plan.router,
             &input.files,

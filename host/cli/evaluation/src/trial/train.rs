@@ -105,7 +105,7 @@ fn before_feedback(
     if !input.is_recent || input.feedback.is_empty() {
         return Ok(None);
     }
-    let overrides = rejections(fleet.directory(), &input.files, &[]);
+    let overrides = rejections(router, fleet.directory(), &input.files, &[])?;
     let before = build_training_set(router, fleet.directory(), &input.files, &[], &overrides)?;
     let before = before.training_set;
     Ok(is_small(&before, training_set).then_some(before))

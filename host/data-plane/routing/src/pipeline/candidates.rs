@@ -3,12 +3,12 @@
 
 use super::history_record::scored;
 use super::overlaps::overlaps;
-use super::{Routing, RoutingState};
+use super::{Routing, RoutingState, router_failed};
 use crate::model::TrainedModel;
 use kgents_classifier::RANKED_MAX;
 use kgents_directory::successor;
 use kgents_directory::{Agent, Directory, Readability, Via};
-use kgents_engine::deciders::router::{Found, Ranked};
+use kgents_engine::deciders::router::{Found, NameRival, Ranked};
 use kgents_search::Hit;
 use kgents_types::Failure;
 use std::cmp::Ordering;
@@ -31,7 +31,7 @@ type Named<'a> = (&'a Arc<Agent>, Via);
 
 impl Routing {
     /// Returns the agents that the request names. A display name of several words could also be a
-    /// question, so it is ignored if the classifier accepts a different agent that is not built in.
+    /// question, so the router compares it with the classifier's best agent.
     /// Returns `None` if that check would block and blocking is not allowed.
     pub(super) fn named_agents<'a>(
         &self,
@@ -49,17 +49,22 @@ impl Routing {
             return Ok(None);
         };
         let best = classified.and_then(|classified| classified.agents.into_iter().next());
-        let matches_another_agent = best.is_some_and(|best| {
-            best.is_taught
-                && best.confidence >= state.input.accept
-                && !directory
-                    .agent(&best.agent)
-                    .is_some_and(|agent| agent.is_builtin())
-                && !found
-                    .iter()
-                    .any(|(agent, _)| is_same_responder(directory, &agent.name, &best.agent))
-        });
-        if matches_another_agent {
+        let Some(best) = best else {
+            return Ok(Some(found));
+        };
+        let rival = NameRival {
+            confidence: best.confidence,
+            is_taught: best.is_taught,
+            is_builtin: directory
+                .agent(&best.agent)
+                .is_some_and(|agent| agent.is_builtin()),
+            is_named: found
+                .iter()
+                .any(|(agent, _)| is_same_responder(directory, &agent.name, &best.agent)),
+        };
+        let is_overruled = self.parts.router.overrules_name(rival, state.input.accept);
+        if is_overruled.map_err(router_failed)? {
+            tracing::debug!(agent = %best.agent, "ignoring a display name that is another agent's question");
             found.retain(|named| !is_display_name(named));
         }
         Ok(Some(found))

@@ -1,9 +1,10 @@
 //! Keeps a text from the encoders that cannot read its language. To an English encoder, all texts
 //! of another language look alike, so a card in that language would get them all.
 
-use super::{Routing, RoutingState};
+use super::{Routing, RoutingState, router_failed};
 use kgents_directory::{Readability, readability, reads_only_english};
 use kgents_engine::deciders::router::{Decision, Method};
+use kgents_types::Failure;
 
 /// Added to the reason for refusing such a text.
 pub(super) const UNREADABLE: &str = "the text is not English, so only its words were compared; \
@@ -24,20 +25,29 @@ impl Routing {
         self.reads_only_english() && state.readability() == Readability::Foreign
     }
 
-    /// Whether a text that may not be English was matched with a card that is not. A few words do not
-    /// tell another language from jargon, but together with such a match they do.
+    /// Whether the router finds that the encoders matched a text with a card only by their language.
     pub(super) fn is_captured_by_language(
         &self,
         state: &RoutingState,
         decision: &Decision,
-    ) -> bool {
+    ) -> Result<bool, Failure> {
+        let is_encoded = matches!(decision.method, Method::Classifier | Method::Search);
+        if !is_encoded || !self.reads_only_english() || self.is_unreadable(state) {
+            return Ok(false);
+        }
+        let is_text_doubtful = state.readability() == Readability::Doubtful;
         let agent = decision.agent.as_deref();
-        matches!(decision.method, Method::Classifier | Method::Search)
-            && self.reads_only_english()
-            && state.readability() == Readability::Doubtful
-            && agent
-                .and_then(|name| state.input.directory.agent(name))
-                .is_some_and(|agent| agent.foreign_language().is_some())
+        let is_card_foreign = agent
+            .and_then(|name| state.input.directory.agent(name))
+            .is_some_and(|agent| agent.foreign_language().is_some());
+        if !is_text_doubtful && !is_card_foreign {
+            return Ok(false);
+        }
+        let is_misread = self
+            .parts
+            .router
+            .is_misread(is_text_doubtful, is_card_foreign);
+        is_misread.map_err(router_failed)
     }
 
     pub(super) fn reads_only_english(&self) -> bool {

@@ -333,7 +333,7 @@ impl Routing {
         flight: &mut Option<Flight<'a>>,
     ) -> Result<Option<Decision>, Failure> {
         match self.cascade(state, flight)? {
-            Some(decision) if self.is_captured_by_language(state, &decision) => {
+            Some(decision) if self.is_captured_by_language(state, &decision)? => {
                 state.mark_foreign();
                 if state.input.explain {
                     self.gather_all(state)?;

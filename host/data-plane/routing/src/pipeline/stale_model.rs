@@ -5,13 +5,9 @@
 //! card that the model lacks, the query is routed without the classifier, as it is after startup.
 
 use super::explain::empty_evidence;
-use super::{Routing, RoutingState};
+use super::{Routing, RoutingState, router_failed};
 use kgents_engine::deciders::router::{Classified, Evidence, Found, Step};
 use kgents_types::Failure;
-
-/// The search's minimum confidence in the new card. With a lower one, registering an agent would
-/// divert other agents' queries.
-const CONFIDENCE_MIN: f32 = 0.5;
 
 impl Routing {
     /// Like [`Routing::classifier`], but drops the result if the search prefers an untrained card.
@@ -45,7 +41,11 @@ impl Routing {
     /// The agent that the router prefers from the search alone.
     fn search_choice(&self, state: &RoutingState, found: Found) -> Result<Option<String>, Failure> {
         let mut question = self.question(state);
-        question.accept = CONFIDENCE_MIN.next_up();
+        question.accept = self
+            .parts
+            .router
+            .new_card_threshold()
+            .map_err(router_failed)?;
         let evidence = Evidence {
             search: Some(found),
             ..empty_evidence()

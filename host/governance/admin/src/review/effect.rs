@@ -50,6 +50,8 @@ pub(crate) enum Concern {
     UnknownTopic,
     #[error("{OFF_TOPIC}: `{0}`")]
     OffTopic(String),
+    #[error("the router cannot judge the topic of its examples")]
+    Unjudged(#[source] kgents_engine::Error),
 }
 
 /// Fails with the reason why the change needs an approval.
@@ -142,10 +144,14 @@ fn examples(
         &trainer.feedback(),
     );
 
-    match topics.map(|topics| topics.first_off_topic(&added)) {
-        Some(None) => Ok(()),
-        Some(Some(example)) => Err(Concern::OffTopic(clip(example, 200))),
-        None => Err(Concern::UnknownTopic),
+    let topics = topics.ok_or(Concern::UnknownTopic)?;
+    match topics.first_off_topic(trainer.router(), &added) {
+        Ok(None) => Ok(()),
+        Ok(Some(example)) => Err(Concern::OffTopic(clip(example, 200))),
+        Err(error) => {
+            tracing::error!(code = error.code(), %error, "cannot judge the topic of proposed examples");
+            Err(Concern::Unjudged(error))
+        }
     }
 }
 

@@ -1,12 +1,13 @@
 //! The router's functions that shape its candidates: `copies`, `weighing` and `teaching`. They always
 //! run in this process. Each result is checked, so that callers can rely on its indexes and length.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use super::bindings::router::exports::kgents::router::{copies, teaching, weighing};
 use super::replacement::Replaceable as _;
 use super::router::{
-    CardCopy, ChosenCopy, Claim, Dispute, Hit, Line, Offer, Rival, SkillFit, Weight,
+    Bounds, CardCopy, ChosenCopy, Claim, Dispute, Hit, Intrusion, Line, NameRival, Nearness, Offer,
+    Rival, Ruling, SkillFit, Vote, Weight,
 };
 use super::router_handle::Router;
 use crate::error::Error;
@@ -56,6 +57,42 @@ impl Router {
             .call(|guest: &weighing::Guest, store| guest.call_accepts_skill(store, fit))
     }
 
+    /// Whether a text that is a display name is a question for `rival` instead.
+    pub fn overrules_name(&self, rival: NameRival, accept: f32) -> Result<bool, Error> {
+        self.slot
+            .call(|guest: &weighing::Guest, store| guest.call_overrules_name(store, rival, accept))
+    }
+
+    /// Returns the threshold, 0.0 to 1.0, at which the search decides for a card that the classifier lacks.
+    pub fn new_card_threshold(&self) -> Result<f32, Error> {
+        let threshold = self
+            .slot
+            .call(|guest: &weighing::Guest, store| guest.call_new_card_threshold(store))?;
+        if !(0.0..=1.0).contains(&threshold) {
+            return Err(self.invalid("`new-card-threshold` must be 0.0 to 1.0".to_owned()));
+        }
+        Ok(threshold)
+    }
+
+    /// Whether a decision is made again without the English encoders.
+    pub fn is_misread(&self, is_text_doubtful: bool, is_card_foreign: bool) -> Result<bool, Error> {
+        self.slot.call(|guest: &weighing::Guest, store| {
+            guest.call_is_misread(store, is_text_doubtful, is_card_foreign)
+        })
+    }
+
+    /// Returns the ids of the texts for which the votes on an agent exclude it.
+    pub fn tally_votes(&self, votes: &[Vote], card_examples: u32) -> Result<BTreeSet<u32>, Error> {
+        let excluded = self.slot.call(|guest: &teaching::Guest, store| {
+            guest.call_tally_votes(store, votes, card_examples)
+        })?;
+        let excluded: BTreeSet<u32> = excluded.into_iter().collect();
+        if !excluded.is_subset(&votes.iter().map(|vote| vote.text_id).collect()) {
+            return Err(self.invalid("`tally-votes` returned a text without a vote".to_owned()));
+        }
+        Ok(excluded)
+    }
+
     /// Returns for each of an agent's examples how many bytes to index; `None` drops it.
     pub fn limit_examples(&self, offers: &[Offer]) -> Result<Vec<Option<u32>>, Error> {
         let limits = self
@@ -76,6 +113,46 @@ impl Router {
             .slot
             .call(|guest: &teaching::Guest, store| guest.call_settle_disputes(store, disputes))?;
         self.one_for_each("settle-disputes", disputes, kept)
+    }
+
+    /// Returns the bounds for comparing training lines with other agents' texts.
+    pub fn topic_bounds(&self) -> Result<Bounds, Error> {
+        let bounds = self
+            .slot
+            .call(|guest: &teaching::Guest, store| guest.call_topic_bounds(store))?;
+        let all = [
+            bounds.same_topic_min,
+            bounds.margin_min,
+            bounds.paraphrase_min,
+        ];
+        if !all.iter().all(|bound| (-1.0..=1.0).contains(bound)) {
+            return Err(self.invalid("`topic-bounds` must be -1.0 to 1.0".to_owned()));
+        }
+        Ok(bounds)
+    }
+
+    /// Returns a ruling for each of a card's lines on one other agent's topic.
+    pub fn cap_intrusions(
+        &self,
+        lines: &[Intrusion],
+        rival_examples: u32,
+    ) -> Result<Vec<Ruling>, Error> {
+        let rulings = self.slot.call(|guest: &teaching::Guest, store| {
+            guest.call_cap_intrusions(store, lines, rival_examples)
+        })?;
+        self.one_for_each("cap-intrusions", lines, rulings)
+    }
+
+    /// Whether a proposed example is clearly on its agent's topic.
+    pub fn is_on_topic(
+        &self,
+        words: u32,
+        whole: Option<Nearness>,
+        parts: &[Nearness],
+    ) -> Result<bool, Error> {
+        self.slot.call(|guest: &teaching::Guest, store| {
+            guest.call_is_on_topic(store, words, whole, parts)
+        })
     }
 
     /// Returns the training weight of each of a skill's lines; `None` drops it.

@@ -1,9 +1,10 @@
 //! Replacements of the router's `copies`, `weighing` and `teaching`.
 
-use super::teaching::{file, indexed};
+use super::teaching::{file, give, indexed};
 use super::*;
 use kgents_engine::deciders::Replacement;
 use kgents_learning::State;
+use kgents_learning::topics::Topics;
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 
 const KITES: &str = "fly silk kites now";
@@ -60,6 +61,32 @@ fn copies(order: &str, choose: &str) -> Vec<u8> {
     component("copies", &functions, "")
 }
 
+/// A `weighing` that weighs no hit, and traps in its other functions.
+fn weighing() -> Vec<u8> {
+    let functions = [("weigh", 2, ZEROS), ("is-misread", 2, "unreachable")];
+    let more = r#"
+        (func (export "kgents:router/weighing@0.1.0#accepts-skill") (param i32 f32) (result i32) unreachable)
+        (func (export "kgents:router/weighing@0.1.0#overrules-name") (param f32 i32 i32 i32 f32) (result i32) unreachable)
+        (func (export "kgents:router/weighing@0.1.0#new-card-threshold") (result f32) unreachable)"#;
+    component("weighing", &functions, more)
+}
+
+/// A `teaching` that gives no example a limit, and traps in its other functions but `tally-votes`.
+fn teaching(tally_votes: &str) -> Vec<u8> {
+    let functions = [
+        ("tally-votes", 3, tally_votes),
+        ("limit-examples", 2, ZEROS),
+        ("find-rival", 3, "unreachable"),
+        ("settle-disputes", 2, "unreachable"),
+        ("topic-bounds", 0, "unreachable"),
+        ("cap-intrusions", 3, "unreachable"),
+        ("weigh-lines", 3, "unreachable"),
+    ];
+    let is_on_topic = r#"(func (export "kgents:router/teaching@0.1.0#is-on-topic")
+        (param i32 i32 f32 f32 i32 i32) (result i32) unreachable)"#;
+    component("teaching", &functions, is_on_topic)
+}
+
 /// A mesh with two copies, `a` and `b`, and a router that no other test uses.
 fn world_of_copies() -> (World, Router) {
     let engine = Engine::new(EngineConfig::default()).unwrap();
@@ -110,13 +137,11 @@ fn a_replacement_chooses_the_copy_also_for_a_cached_decision() {
 #[test]
 fn an_invalid_result_about_copies_or_hits_refuses_the_request_but_not_a_name() {
     let (world, router) = world_of_copies();
-    let accepts_skill = r#"(func (export "kgents:router/weighing@0.1.0#accepts-skill")
-        (param i32 f32) (result i32) unreachable)"#;
     for wasm in [
         copies(ZEROS, ZEROS),
         copies(SAME_ORDER, &choosing(2)),
         copies(SAME_ORDER, &choosing(0)),
-        component("weighing", &[("weigh", 2, ZEROS)], accepts_skill),
+        weighing(),
     ] {
         replace(&router, &wasm);
         let failure = try_decide(&world, KITES).unwrap_err();
@@ -135,15 +160,50 @@ fn while_the_router_fails_the_search_gains_no_example_and_loses_withdrawn_ones()
         indexed(&world, "tax")
     };
     assert_eq!(teach(&["kept", "withdrawn"]), ["kept", "withdrawn"]);
-    let functions = [
-        ("limit-examples", 2, ZEROS),
-        ("find-rival", 3, "unreachable"),
-        ("settle-disputes", 2, "unreachable"),
-        ("weigh-lines", 3, "unreachable"),
-    ];
-    replace(&router, &component("teaching", &functions, ""));
+    replace(&router, &teaching("unreachable"));
     assert_eq!(teach(&["kept", "new"]), ["kept"]);
     assert_eq!(world.trainer.training_status().state, State::Failed);
     router.replaceable().replace(None).unwrap();
     assert_eq!(teach(&["kept", "newer"]), ["kept", "newer"]);
+}
+
+#[test]
+fn while_the_router_fails_feedback_excludes_no_further_agent_and_withdrawn_feedback_leaves() {
+    let (world, router) = world_of_copies();
+    let reject = |caller, text| give(&world, caller, Verdict::Wrong, "tax", text);
+    let excluded = || {
+        let overrides = world.trainer.rejections();
+        let mut texts = vec!["kept", "undone", "erased", "new"];
+        texts.retain(|text| overrides.rejects(text, "tax"));
+        texts
+    };
+    reject("ada", "kept");
+    let undone = reject("ada", "undone");
+    reject("bob", "erased");
+    replace(&router, &teaching("unreachable"));
+    reject("ada", "new");
+    assert_eq!(excluded(), ["kept", "undone", "erased"]);
+    world.trainer.undo(&undone).unwrap();
+    let no_events = std::collections::HashSet::new();
+    world.trainer.erase(user("bob").svid(), &no_events).unwrap();
+    assert_eq!(excluded(), ["kept"]);
+    assert_eq!(world.trainer.rejections().own.len(), 2);
+
+    replace(&router, &teaching(ZEROS));
+    world.trainer.router_switched();
+    assert!(excluded().is_empty());
+    router.replaceable().replace(None).unwrap();
+    world.trainer.router_switched();
+    assert_eq!(excluded(), ["kept", "new"]);
+}
+
+#[test]
+fn a_router_that_fails_finds_no_proposed_example_on_its_topic() {
+    let (world, router) = world_of_copies();
+    let topics = Topics::of("tax", &world.registry.directory(), &[], &[]).unwrap();
+    let check = || topics.first_off_topic(world.trainer.router(), &["file my tax return", KITES]);
+    assert_eq!(check().unwrap(), Some(KITES));
+    replace(&router, &teaching(ZEROS));
+    let error = check().unwrap_err();
+    assert!(error.to_string().contains("part.wasm"), "{error}");
 }

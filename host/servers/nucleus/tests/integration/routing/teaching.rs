@@ -17,6 +17,16 @@ pub(super) fn file(agent: &str, examples: &[&str]) -> ExampleFile {
 
 /// Confirms that `text` is for `agent`, and returns the feedback's id.
 fn confirm(world: &World, caller: &str, agent: &str, text: &str) -> String {
+    give(world, caller, Verdict::Right, agent, text)
+}
+
+pub(super) fn give(
+    world: &World,
+    caller: &str,
+    verdict: Verdict,
+    agent: &str,
+    text: &str,
+) -> String {
     let now_ms = world.trainer.feedback().len() as u64;
     let id = format!("f{now_ms}");
     let who = user(caller);
@@ -27,7 +37,7 @@ fn confirm(world: &World, caller: &str, agent: &str, text: &str) -> String {
     };
     let draft = FeedbackDraft {
         decision: "none".into(),
-        verdict: Verdict::Right,
+        verdict,
         should_be: None,
         skill: None,
         text: Some(text.into()),

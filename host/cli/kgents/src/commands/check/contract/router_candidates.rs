@@ -2,11 +2,12 @@
 //! lengths of these results.
 
 use kgents_engine::deciders::router::{
-    CardCopy, Claim, Dispute, Hit, Line, Offer, Rival, SkillFit, Training,
+    CardCopy, Claim, Dispute, Hit, Intrusion, Line, NameRival, Nearness, Offer, Rival, SkillFit,
+    Training, Vote,
 };
 
 use super::router::CLUSTER;
-use super::{Case, Input, Verdict, agent, call, case, fraction, require};
+use super::{Case, Input, Verdict, advise, agent, call, case, fraction, require};
 
 pub const CASES: &[Case] = &[
     case(
@@ -15,6 +16,26 @@ pub const CASES: &[Case] = &[
         copies,
     ),
     case("weighing", "each hit gets a weight", weigh),
+    case(
+        "weighing",
+        "names, new cards and languages get a verdict",
+        doubts,
+    ),
+    case(
+        "teaching",
+        "tally-votes returns texts that have a vote",
+        votes,
+    ),
+    case(
+        "teaching",
+        "the bounds are cosines, and each line gets a ruling",
+        intrusions,
+    ),
+    case(
+        "teaching",
+        "is-on-topic refuses another agent's question",
+        on_topic,
+    ),
     case(
         "teaching",
         "each example gets a limit and a verdict",
@@ -63,6 +84,55 @@ fn weigh(input: &Input<'_>) -> Verdict {
         call(|| router.accepts_skill(fit))?;
     }
     Ok(())
+}
+
+fn doubts(input: &Input<'_>) -> Verdict {
+    let rival = NameRival {
+        confidence: 0.9,
+        is_taught: true,
+        is_builtin: false,
+        is_named: input.size == 0,
+    };
+    let router = &input.deciders.router;
+    call(|| router.overrules_name(rival, 0.8))?;
+    call(|| router.new_card_threshold())?;
+    call(|| router.is_misread(true, input.size > 0)).map(drop)
+}
+
+fn votes(input: &Input<'_>) -> Verdict {
+    let votes = input.list(|number| Vote {
+        caller: number % 7,
+        text_id: number / 2,
+        is_wrong: number % 5 != 2,
+        is_on_card: number < 2,
+    });
+    call(|| input.deciders.router.tally_votes(&votes, 4)).map(drop)
+}
+
+fn intrusions(input: &Input<'_>) -> Verdict {
+    let lines = input.list(|number| Intrusion {
+        cosine: if number % 2 == 0 { 0.9 } else { 0.5 },
+        margin: 0.3,
+        is_copy: number == 1,
+    });
+    let router = &input.deciders.router;
+    call(|| router.topic_bounds())?;
+    call(|| router.cap_intrusions(&lines, 2)).map(drop)
+}
+
+fn on_topic(input: &Input<'_>) -> Verdict {
+    let foreign = Nearness {
+        own: 0.0,
+        other: 1.0,
+    };
+    let parts = input.list(|_| foreign);
+    let router = &input.deciders.router;
+    call(|| router.is_on_topic(input.size, None, &[]))?;
+    let is_on_topic = call(|| router.is_on_topic(input.size, Some(foreign), &parts))?;
+    advise(
+        !is_on_topic,
+        "another agent's question could merge as an example without an approval",
+    )
 }
 
 fn examples(input: &Input<'_>) -> Verdict {
