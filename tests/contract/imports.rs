@@ -32,8 +32,8 @@ fn declared(name: &str) -> (Resolve, WorldId) {
     let name = match name {
         "policy" => "policy-with-tools",
         "router" => "teaching-router",
-        "agents" => "monitoring-agents",
-        "health" => "health-with-failover",
+        "agents" => "reviewing-agents",
+        "health" => "health-with-backoff",
         name => name,
     };
     let world = resolve.select_world(&[package], Some(name)).unwrap();

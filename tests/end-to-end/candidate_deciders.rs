@@ -6,14 +6,19 @@ use serde_json::{Value, json};
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 
 /// A function's name, the types of its parameters, and its body, which returns an `i32`.
-type Function<'a> = (&'a str, &'a str, &'a str);
+pub type Function<'a> = (&'a str, &'a str, &'a str);
 
 /// Returns the address of a result that is all zeros.
 const ZEROS: &str = "(i32.const 128)";
 const JUDGE: &str = "i32 i32 i32 i32 i64 i64";
 
 /// Builds a component that exports one interface. `more` is further text of its module.
-fn component(decider: &str, interface: &str, functions: &[Function<'_>], more: &str) -> Vec<u8> {
+pub fn component(
+    decider: &str,
+    interface: &str,
+    functions: &[Function<'_>],
+    more: &str,
+) -> Vec<u8> {
     let interface = format!("kgents:{decider}/{interface}@0.1.0");
     let mut resolve = wit_parser::Resolve::default();
     resolve.push_dir(root().join("wit").join(decider)).unwrap();

@@ -3,10 +3,10 @@
 
 wit_bindgen::generate!({
     path: "../../wit/agents",
-    world: "monitoring-agents",
+    world: "reviewing-agents",
     additional_derives: [PartialEq],
 });
 
 pub use exports::kgents::agents::{
-    alerting, answering, conversing, detecting, explaining, governing, searching,
+    alerting, answering, conversing, detecting, explaining, governing, reviewing, searching,
 };

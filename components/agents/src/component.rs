@@ -7,7 +7,7 @@ use crate::bindings::answering::{
 use crate::bindings::detecting::{self, Day, Finding, Observation};
 use crate::bindings::explaining::{self, Explanation, Request, Surroundings};
 use crate::bindings::searching::{self, Access, Search};
-use crate::bindings::{self, conversing, governing};
+use crate::bindings::{self, conversing, governing, reviewing};
 use crate::operation::{Message, Operation, Outcome, Reply, Unclear};
 use crate::{alerts, anomalies, answers};
 
@@ -132,6 +132,12 @@ impl alerting::Guest for Component {
 
     fn find_expiring(credentials: Vec<Credential>, now_ms: u64) -> Vec<u32> {
         alerts::find_expiring(&credentials, now_ms)
+    }
+}
+
+impl reviewing::Guest for Component {
+    fn judge_effect(proposal: reviewing::Proposal) -> reviewing::Effect {
+        crate::effect::judge(&proposal)
     }
 }
 

@@ -14,9 +14,9 @@
 //! [`command`] (moving tokens), [`question`] (b-gent's questions), [`library`] (l-gent),
 //! [`usage`] (examples for unclear messages), [`phrase`] and [`json`] (the reply). [`inquiry`]
 //! parses questions to n-gent and t-gent, [`answers`] handles other questions about the mesh,
-//! [`why`] explains a request, [`risk`] assesses proposals, [`anomalies`] finds unusual access, and
-//! [`alerts`] has the thresholds of alerts. `callers` and `codes` read the names and codes in the
-//! host's records.
+//! [`why`] explains a request, [`effect`] and [`risk`] assess proposals, [`anomalies`] finds unusual
+//! access, and [`alerts`] has the thresholds of alerts. `callers` and `codes` read the names and
+//! codes in the host's records.
 
 pub mod alerts;
 pub mod anomalies;
@@ -25,6 +25,7 @@ pub mod bindings;
 mod callers;
 mod codes;
 pub mod command;
+pub mod effect;
 pub mod exact;
 pub mod inquiry;
 pub mod json;

@@ -1,10 +1,10 @@
 //! WebAssembly exports: converts between the WIT bindings and the native types.
 
 mod bindings {
-    wit_bindgen::generate!({ path: "../../wit/health", world: "health-with-failover" });
+    wit_bindgen::generate!({ path: "../../wit/health", world: "health-with-backoff" });
 }
 
-use bindings::exports::kgents::health::{failover, judging as wit, outcomes};
+use bindings::exports::kgents::health::{backoff, failover, judging as wit, outcomes};
 
 struct Component;
 
@@ -50,6 +50,13 @@ impl failover::Guest for Component {
         let targets: Vec<crate::Target> = targets.into_iter().map(Into::into).collect();
         let crate::Choice { index, is_trial } = crate::choose(&targets, caller, now_ms);
         failover::Choice { index, is_trial }
+    }
+}
+
+impl backoff::Guest for Component {
+    fn scarce_seconds(retry_after: Vec<Option<u32>>) -> Vec<u32> {
+        let all = retry_after.into_iter();
+        all.map(crate::backoff::scarce_seconds).collect()
     }
 }
 

@@ -9,10 +9,11 @@
 //! - A reason includes the numbers that determined the status.
 //!
 //! Reading order: [`probe`] and [`judge`] for probes, [`call`] and [`assess`] for calls,
-//! [`attempt`], [`weigh`] and [`choose`] for model providers.
+//! [`attempt`], [`weigh`] and [`choose`] for model providers, and [`backoff`] for a 429.
 
 pub mod assess;
 pub mod attempt;
+pub mod backoff;
 pub mod call;
 pub mod choose;
 pub mod judge;

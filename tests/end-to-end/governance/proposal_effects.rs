@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 
 use super::proposals::{POLICY, approve, propose, settled};
 use super::{assert_has, budget, setup};
+use crate::candidate_deciders::component;
+use crate::replacements::{configure, until_running};
 
 fn start(yaml: &str, files: &[(&str, &str)]) -> Mesh {
     Mesh::with(setup(
@@ -284,4 +286,25 @@ fn a_rollback_restores_the_card_in_force_although_the_mesh_is_killed() {
     );
     assert_eq!(fs::read_to_string(&file).unwrap(), old);
     assert_eq!(mesh.client().say("/agents/parrot", "hello").status, 200);
+}
+
+#[test]
+fn a_decider_that_gives_no_verdict_on_the_effect_fails_the_proposal() {
+    let mesh = start("", &[]);
+    let ada = mesh.client_of("ada");
+    let always_asks_for_the_topic = "(i32.store8 (i32.const 128) (i32.const 2)) (i32.const 128)";
+    for (body, cause) in [
+        ("unreachable", "deciders/agents.wasm"),
+        (always_asks_for_the_topic, "a topic twice"),
+    ] {
+        let wasm = component("agents", "reviewing", &[("judge-effect", "i32", body)], "");
+        configure(&mesh, "agents", &wasm);
+        until_running(&mesh, "agents", Some(&wasm));
+        let content = examples("weather", &["will it rain"], &[]);
+        let proposal = propose(&ada, "RoutingExamples/weather", &content);
+        assert_eq!(proposal["phase"], "Failed", "{proposal}");
+        assert_has(proposal["checks"].to_string(), "cannot judge the effect");
+        assert_has(proposal["checks"].to_string(), cause);
+        assert!(!mesh.dir().join("routing/weather.yaml").exists());
+    }
 }

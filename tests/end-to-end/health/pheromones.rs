@@ -1,6 +1,8 @@
 //! WARNING and SCARCITY choose among equivalent agents.
 
 use super::*;
+use crate::candidate_deciders::component;
+use crate::replacements::{configure, until_running};
 
 fn emit(client: &Client, kind: &str, target: &str) {
     let answer = client.post("/v1/pheromones", &json!({"type": kind, "target": target}));
@@ -77,6 +79,37 @@ fn a_429_reaches_its_caller_with_the_delay_and_steers_only_that_caller() {
     );
     assert_eq!(until_reason(&eve, "has SCARCITY")["agent"], "weather-b");
     assert_eq!(answerer(&ask(&ada, WEATHER)), Some("weather-a"));
+}
+
+#[test]
+fn a_replacement_decides_how_long_a_429_steers_but_not_beyond_an_hour() {
+    let agent = Flaky::start(WEATHER, "a");
+    let mesh = Mesh::with(with_agents(Setup::default(), [&agent]));
+    let flood_with = |seconds: u32| {
+        let list_of_one = format!(
+            "(i32.store (i32.const 16) (i32.const 32)) (i32.store (i32.const 20) (i32.const 1))
+            (i32.store (i32.const 32) (i32.const {seconds})) (i32.const 16)"
+        );
+        let functions = [("scarce-seconds", "i32 i32", list_of_one.as_str())];
+        let wasm = component("health", "backoff", &functions, "");
+        configure(&mesh, "health", &wasm);
+        until_running(&mesh, "health", Some(&wasm));
+        let answer = mesh.client_of("eve").say(&agent.path(), "flood");
+        assert_eq!(answer.status, 429);
+    };
+    let scarcity = || mesh.client().get("/v1/pheromones?type=SCARCITY").json();
+    flood_with(3601);
+    until("the decider's error", || {
+        mesh.log().contains("at most 3600 s").then_some(())
+    });
+    assert_eq!(scarcity()["pheromones"], json!([]));
+    flood_with(4);
+    let is_scarce = || scarcity()["pheromones"] != json!([]);
+    until("the pheromone", || is_scarce().then_some(()));
+    let began = std::time::Instant::now();
+    until("its end", || (!is_scarce()).then_some(()));
+    // The built-in decider would follow `Retry-After: 17`.
+    assert!(began.elapsed().as_secs() < 12);
 }
 
 #[test]

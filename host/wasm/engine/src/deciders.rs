@@ -8,6 +8,7 @@
 mod agents_handle;
 mod agents_monitoring;
 mod bindings;
+mod health_backoff;
 mod health_failover;
 mod health_handle;
 mod pheromone_handle;
@@ -127,7 +128,9 @@ pub mod agents {
         Assessment, Change, Inquiry, Permission,
     };
     pub use super::bindings::agents::exports::kgents::agents::searching::{Access, Search};
-    pub use super::bindings::agents::exports::kgents::agents::{alerting, detecting, explaining};
+    pub use super::bindings::agents::exports::kgents::agents::{
+        alerting, detecting, explaining, reviewing,
+    };
 }
 
 /// The bytes of all five deciders.

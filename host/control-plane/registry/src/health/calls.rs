@@ -43,6 +43,14 @@ impl Health {
         touched.into_values().for_each(|agent| self.review(agent));
     }
 
+    /// Asks the decider how many seconds each 429 makes its agent scarce, given its `Retry-After`.
+    pub fn scarce_seconds(
+        &self,
+        retry_after: &[Option<u32>],
+    ) -> Result<Vec<u32>, kgents_engine::Error> {
+        self.decider.scarce_seconds(retry_after)
+    }
+
     /// Forgets an agent's calls, which ends its ejections.
     pub fn forget_calls(&self, agent: &Agent) {
         AgentHealth::of(&mut self.known.lock(), agent).outcomes = Default::default();

@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 
 use crate::monitor::Handles;
 use crate::monitor::alerts::Condition;
+use crate::monitor::follower::Follower;
 
 const AILING_MAX: usize = 20;
 /// Agents in the response of the API. Each costs a policy check.
@@ -20,9 +21,11 @@ const LISTED_MAX: usize = 50;
 /// Asks the decider which agents fail so many tasks that they raise an alert.
 pub(super) fn failing_tasks(
     handles: &Handles,
-    counter: &CallCounter,
+    follower: &Follower,
     now_ms: u64,
 ) -> Result<HashSet<SmolStr>, kgents_engine::Error> {
+    let state = follower.state.lock();
+    let counter = &state.outcomes.counter;
     let agents = counter
         .failed_tasks(now_ms)
         .map(|(name, calls, has_several_callers)| {
@@ -31,12 +34,13 @@ pub(super) fn failing_tasks(
                 failed: calls.failed,
                 has_several_callers,
             };
-            (name, failures)
+            (name.clone(), failures)
         });
-    let (names, failures): (Vec<&SmolStr>, Vec<_>) = agents.unzip();
+    let (names, failures): (Vec<SmolStr>, Vec<_>) = agents.unzip();
+    drop(state);
     let failing = handles.decider.find_failing(&failures)?.into_iter();
     Ok(failing
-        .filter_map(|index| names.get(index as usize).copied())
+        .filter_map(|index| names.get(index as usize))
         .cloned()
         .collect())
 }

@@ -11,7 +11,6 @@ use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, Bookmark, Outcome, Record};
 use kgents_compliance::{Anomaly, LiveDetector, Row};
 use kgents_directory::Directory;
-use kgents_engine::Agents;
 use kgents_ports::audience::Audience;
 use kgents_ports::lineage::Lineage;
 use kgents_status::{Activity, Metering};
@@ -21,7 +20,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
 use crate::monitor::findings::{Finding, Findings};
-use crate::monitor::outcomes::Outcomes;
+use crate::monitor::outcomes::{Outcomes, Scarce};
 use crate::monitor::prices::Unpriced;
 use crate::monitor::{Handles, tool_changes};
 
@@ -30,7 +29,7 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 const POLL_AFTER_FAULT: Duration = Duration::from_millis(5);
 /// The delay after the database could not be reached.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// The delay after the decider failed. Each attempt may hold up the status for its whole deadline.
+/// The delay after the decider failed. Each attempt may take its whole deadline.
 const DETECT_RETRY_MS: u64 = 5000;
 /// Records per batch; a batch takes tens of milliseconds.
 const BATCH: usize = 4096;
@@ -44,8 +43,9 @@ const WARNINGS_MAX: usize = 10;
 
 pub(crate) struct Follower {
     handles: Arc<Handles>,
-    /// Held during a batch. `state` is not held while reading, which can wait for the database.
-    bookmark: Mutex<Option<Bookmark>>,
+    /// Held during a batch.
+    reader: Mutex<Reader>,
+    /// INVARIANT: never held while waiting for the database or a decider, since runtime threads lock it.
     pub state: Mutex<State>,
     /// Is offered each record.
     pub stats: Arc<kgents_stats::Counter>,
@@ -54,11 +54,17 @@ pub(crate) struct Follower {
     old_records: u64,
 }
 
+/// The data that only a batch uses.
+struct Reader {
+    bookmark: Option<Bookmark>,
+    detector: LiveDetector,
+    scarce: Scarce,
+}
+
 pub(crate) struct State {
     /// The index of the next record.
     pub next: u64,
     calls: Calls,
-    detector: LiveDetector,
     /// When the decider last failed to judge the new events, unless it has succeeded since.
     pub detection_failed_ms: Option<u64>,
     pub activity: Activity,
@@ -82,7 +88,6 @@ impl Follower {
         let state = State {
             next: 0,
             calls: Calls::limited(UNPAIRED_MAX),
-            detector: LiveDetector::new(time(handles.context.now_ms())),
             detection_failed_ms: None,
             activity: Activity::default(),
             metering: Metering::default(),
@@ -92,6 +97,11 @@ impl Follower {
             current_ms: None,
             findings: Findings::default(),
         };
+        let reader = Reader {
+            bookmark: None,
+            detector: LiveDetector::new(time(handles.context.now_ms())),
+            scarce: Scarce::default(),
+        };
         handles.log.keep_recent(UNREAD_BYTES_MAX);
         let context = &handles.context;
         let log = handles.log.clone();
@@ -100,7 +110,7 @@ impl Follower {
             stats: kgents_stats::Counter::new(log, context.cluster(), documents).into(),
             old_records: handles.log.records(),
             handles,
-            bookmark: Mutex::default(),
+            reader: Mutex::new(reader),
             state: Mutex::new(state),
             anomalies: Family::default(),
         }
@@ -132,7 +142,7 @@ impl Follower {
     pub fn read_batch(&self) -> Result<bool, kgents_audit::Error> {
         let handles = &self.handles;
         let now_ms = self.handles.context.now_ms();
-        let mut bookmark = self.bookmark.lock();
+        let mut reader = self.reader.lock();
         let next = self.state.lock().next;
         let is_old = next < self.old_records;
         let end = if is_old {
@@ -142,7 +152,7 @@ impl Follower {
         };
         let mut changes = Vec::new();
         let directory = handles.registry.directory();
-        let mut records = handles.log.follow(next..end, *bookmark);
+        let mut records = handles.log.follow(next..end, reader.bookmark);
         for _ in 0..BATCH {
             let Some(item) = records.next() else {
                 self.state.lock().next = end;
@@ -153,7 +163,7 @@ impl Follower {
                 .offer(position.index(), &record, records.bookmark(), now_ms);
             let mut state = self.state.lock();
             state.next = position.index() + 1;
-            *bookmark = records.bookmark();
+            reader.bookmark = records.bookmark();
             let Record::Outcome(Outcome { event, .. }) = record else {
                 continue;
             };
@@ -173,28 +183,44 @@ impl Follower {
             state
                 .outcomes
                 .add(&event, handles.context.cluster(), &directory, now_ms);
-            state.add(event, handles.context.cluster(), position.index(), now_ms);
+            let source = (handles.context.cluster(), position.index());
+            state.add(event, source, &mut reader.detector, now_ms);
         }
-        let mut state = self.state.lock();
-        let has_more = state.next < end;
-        if !has_more && !is_old {
-            state.current_ms = Some(now_ms);
-        }
+        let has_more = self.state.lock().next < end;
         let mut found = if is_old && has_more {
             Vec::new()
         } else {
-            state.detect(&handles.decider, now_ms)
+            self.detect(&mut reader.detector, now_ms)
         };
-        state.keep_findings(if is_old { &[] } else { &found }, &directory, now_ms);
-        let batch = state.outcomes.take_batch(&directory, now_ms);
+        let mut state = self.state.lock();
+        if !has_more && !is_old {
+            state.current_ms = Some(now_ms);
+        }
+        let new = if is_old { &[] } else { found.as_slice() };
+        state.keep_findings(new, &reader.detector, &directory, now_ms);
+        let batch = state.outcomes.take_batch(&directory);
         drop(state);
-        batch.publish(handles);
-        drop(bookmark);
+        batch.publish(handles, &mut reader.scarce, now_ms);
+        drop(reader);
         if !is_old {
             found.append(&mut changes);
             self.report(&found);
         }
         Ok(has_more || is_old)
+    }
+
+    /// Returns the new anomalies. While the decider fails, they wait and an alert fires.
+    fn detect(&self, detector: &mut LiveDetector, now_ms: u64) -> Vec<Anomaly> {
+        let failed_ms = self.state.lock().detection_failed_ms;
+        if failed_ms.is_some_and(|at_ms| now_ms.abs_diff(at_ms) < DETECT_RETRY_MS) {
+            return Vec::new();
+        }
+        let found = detector.take_new(&self.handles.decider, time(now_ms));
+        self.state.lock().detection_failed_ms = found.is_err().then_some(now_ms);
+        found.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot check for anomalies; retrying");
+            Vec::new()
+        })
     }
 
     /// Counts the anomalies and emits warning pheromones. These name no caller, because reading
@@ -236,24 +262,14 @@ impl Follower {
 }
 
 impl State {
-    /// Returns the new anomalies. While the decider fails, they wait and an alert fires.
-    fn detect(&mut self, decider: &Agents, now_ms: u64) -> Vec<Anomaly> {
-        if self
-            .detection_failed_ms
-            .is_some_and(|at_ms| now_ms.abs_diff(at_ms) < DETECT_RETRY_MS)
-        {
-            return Vec::new();
-        }
-        let found = self.detector.take_new(decider, time(now_ms));
-        self.detection_failed_ms = found.is_err().then_some(now_ms);
-        found.unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot check for anomalies; retrying");
-            Vec::new()
-        })
-    }
-
     /// Keeps new anomalies for their alerts, and drops those that have ended.
-    fn keep_findings(&mut self, found: &[Anomaly], directory: &Directory, now_ms: u64) {
+    fn keep_findings(
+        &mut self,
+        found: &[Anomaly],
+        detector: &LiveDetector,
+        directory: &Directory,
+        now_ms: u64,
+    ) {
         for anomaly in found {
             let mut recent = self.recent.iter().rev().map(|(_, event)| event);
             let latest = recent.find(|event| event.attributed_caller().1 == anomaly.caller);
@@ -266,14 +282,20 @@ impl State {
             });
         }
         self.findings
-            .expire(now_ms, |anomaly| self.detector.stands(anomaly));
+            .expire(now_ms, |anomaly| detector.stands(anomaly));
     }
 
-    fn add(&mut self, event: Box<AgentAuditEvent>, cluster: &str, index: u64, now_ms: u64) {
+    fn add(
+        &mut self,
+        event: Box<AgentAuditEvent>,
+        (cluster, index): (&str, u64),
+        detector: &mut LiveDetector,
+        now_ms: u64,
+    ) {
         self.metering.add(&event);
         self.unpriced.add(&event);
         if let Some(row) = Row::new(&event, (cluster, index), &mut self.calls, |_| false) {
-            self.detector.add(&row);
+            detector.add(&row);
             if row.is_interaction {
                 self.activity.add(
                     (&event, cluster),

@@ -149,6 +149,7 @@ impl Monitor {
             database: Default::default(),
             upkeep: Default::default(),
             latest: Default::default(),
+            turn: Default::default(),
         });
         Self {
             handles,

@@ -2,6 +2,7 @@
 //! SCARCITY that follows a 429.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 
 use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::event::read_timestamp;
@@ -22,10 +23,6 @@ use crate::monitor::Handles;
 
 /// Calls that a sidecar relays through the nucleus wait for their second event; about 4 MB.
 const UNPAIRED_MAX: usize = 1 << 13;
-/// How long a 429 without `Retry-After` makes an agent scarce.
-const SCARCE_SECONDS: u32 = 30;
-/// A longer `Retry-After` is cut, so that the agent is used within two minutes of its recovery.
-const SCARCE_SECONDS_MAX: u32 = 90;
 /// A fault counts from the start of its call, but at most this long before its end. With a long timeout
 /// it would otherwise be too old to count.
 const BACKDATE_MS_MAX: u64 = 60_000;
@@ -40,8 +37,6 @@ pub(crate) struct Outcomes {
     pairs: Calls,
     /// Separate, since only one of a call's two events may be a denial.
     denials: Calls,
-    /// Until when each pair has a SCARCITY.
-    scarce: HashMap<Pair, u64>,
     /// The registry's revision when removed agents were last forgotten.
     revision: u64,
     batch: Batch,
@@ -53,9 +48,19 @@ pub(crate) struct Batch {
     /// The agents that an operator has resumed or restarted, before `calls`.
     reset: Vec<SmolStr>,
     calls: Vec<CallOutcome<SmolStr>>,
-    /// The pairs that have become scarce, and for how many seconds.
-    marks: Vec<(Pair, u32)>,
+    overloads: Vec<Overload>,
 }
+
+/// An agent's 429.
+struct Overload {
+    pair: Pair,
+    at_ms: u64,
+    retry_after_seconds: Option<u32>,
+}
+
+/// The pairs that have a SCARCITY, and from when until when.
+#[derive(Default)]
+pub(crate) struct Scarce(HashMap<Pair, RangeInclusive<u64>>);
 
 impl Outcomes {
     pub fn new() -> Self {
@@ -63,7 +68,6 @@ impl Outcomes {
             counter: CallCounter::default(),
             pairs: Calls::limited(UNPAIRED_MAX),
             denials: Calls::limited(UNPAIRED_MAX),
-            scarce: HashMap::new(),
             revision: 0,
             batch: Batch::default(),
         }
@@ -117,8 +121,11 @@ impl Outcomes {
             Some(AgentFault::InternalError) => Some(Fault::InternalError),
             Some(AgentFault::Malformed) => Some(Fault::Malformed),
             Some(AgentFault::Overloaded) if is_local => {
-                let seconds = spec.decision.retry_after_seconds.unwrap_or(SCARCE_SECONDS);
-                return self.mark((agent.clone(), caller), seconds, at_ms, now_ms);
+                return self.batch.overloads.push(Overload {
+                    pair: (agent.clone(), caller),
+                    at_ms,
+                    retry_after_seconds: spec.decision.retry_after_seconds,
+                });
             }
             None if has_answered(event) => None,
             Some(AgentFault::Overloaded) | None => return,
@@ -135,21 +142,8 @@ impl Outcomes {
         });
     }
 
-    fn mark(&mut self, pair: Pair, seconds: u32, at_ms: u64, now_ms: u64) {
-        let seconds = seconds.clamp(1, SCARCE_SECONDS_MAX);
-        let until_ms = at_ms + u64::from(seconds) * 1000;
-        let is_due = until_ms > now_ms && !self.scarce.contains_key(&pair);
-        if is_due && self.batch.marks.len() < MARKS_PER_BATCH_MAX {
-            tracing::debug!(agent = %pair.0, seconds, "marking an overloaded agent as scarce");
-            self.scarce.insert(pair.clone(), until_ms);
-            self.batch.marks.push((pair, seconds));
-        }
-    }
-
     /// Ends a batch of events.
-    pub fn take_batch(&mut self, directory: &Directory, now_ms: u64) -> Batch {
-        let pending = now_ms..=now_ms + u64::from(SCARCE_SECONDS_MAX) * 1000;
-        self.scarce.retain(|_, until_ms| pending.contains(until_ms));
+    pub fn take_batch(&mut self, directory: &Directory) -> Batch {
         if std::mem::replace(&mut self.revision, directory.revision) != directory.revision {
             self.counter.retain(|name| directory.agent(name).is_some());
         }
@@ -157,14 +151,50 @@ impl Outcomes {
     }
 }
 
+impl Scarce {
+    /// Returns the pairs that become scarce, and for how many seconds. None does if the decider fails.
+    fn mark(
+        &mut self,
+        mut overloads: Vec<Overload>,
+        handles: &Handles,
+        now_ms: u64,
+    ) -> Vec<(Pair, u32)> {
+        self.0.retain(|_, period| period.contains(&now_ms));
+        overloads.retain(|overload| !self.0.contains_key(&overload.pair));
+        let mut marks = Vec::new();
+        if overloads.is_empty() {
+            return marks;
+        }
+        let retry_after: Vec<_> = overloads
+            .iter()
+            .map(|one| one.retry_after_seconds)
+            .collect();
+        let durations = handles.health.scarce_seconds(&retry_after);
+        let durations = durations.unwrap_or_else(|error| {
+            tracing::error!(code = error.code(), %error, "cannot mark overloaded agents as scarce");
+            Vec::new()
+        });
+        for (Overload { pair, at_ms, .. }, seconds) in overloads.into_iter().zip(durations) {
+            let until_ms = at_ms + u64::from(seconds) * 1000;
+            let is_due = until_ms > now_ms && !self.0.contains_key(&pair);
+            if is_due && marks.len() < MARKS_PER_BATCH_MAX {
+                tracing::debug!(agent = %pair.0, seconds, "marking an overloaded agent as scarce");
+                self.0.insert(pair.clone(), at_ms..=until_ms);
+                marks.push((pair, seconds));
+            }
+        }
+        marks
+    }
+}
+
 impl Batch {
     /// Passes the calls to the health decider, and emits the pheromones. Blocks.
-    pub fn publish(self, handles: &Handles) {
+    pub fn publish(self, handles: &Handles, scarce: &mut Scarce, now_ms: u64) {
         let directory = handles.registry.directory();
         let reset = self.reset.iter().filter_map(|name| directory.agent(name));
         reset.for_each(|agent| handles.health.forget_calls(agent));
         handles.health.record_calls(&self.calls);
-        for ((agent, caller), seconds) in self.marks {
+        for ((agent, caller), seconds) in scarce.mark(self.overloads, handles, now_ms) {
             let draft = PheromoneDraft {
                 kind: "SCARCITY".to_owned(),
                 intensity: None,

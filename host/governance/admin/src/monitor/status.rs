@@ -19,7 +19,7 @@ use crate::monitor::database::Sample;
 use crate::monitor::follower::Follower;
 use crate::monitor::{Handles, agents, upkeep};
 
-/// A status is reused for this long.
+/// A status is reused for this long after its computation has ended.
 const FRESH_MS: u64 = 500;
 /// Rates are omitted if the follower has not reached the end of the trail for this long.
 const STALE_MS: u64 = 10_000;
@@ -35,16 +35,23 @@ pub(crate) struct Statuses {
     pub proposals: Arc<Proposals>,
     pub database: Mutex<Sample>,
     pub upkeep: Mutex<Vec<upkeep::Warning>>,
-    pub latest: Mutex<Option<Status>>,
+    /// The latest status, and when its computation ended.
+    pub latest: Mutex<Option<(Status, u64)>>,
+    /// Requests queue here, so that only one of them occupies a thread.
+    pub turn: tokio::sync::Mutex<()>,
 }
 
 impl Statuses {
-    /// Returns this cluster's unfiltered status.
+    /// Returns this cluster's unfiltered status. A replaced decider may take its whole deadline, so
+    /// the runtime's other tasks move to another thread.
     pub fn local(&self) -> Status {
-        let now_ms = self.handles.context.now_ms();
-        let mut latest = self.latest.lock();
-        latest.take_if(|status| now_ms.abs_diff(status.at_ms) >= FRESH_MS);
-        latest.get_or_insert_with(|| self.compute(now_ms)).clone()
+        tokio::task::block_in_place(|| {
+            let now_ms = || self.handles.context.now_ms();
+            let mut latest = self.latest.lock();
+            latest.take_if(|(_, ended_ms)| now_ms().abs_diff(*ended_ms) >= FRESH_MS);
+            let (status, _) = latest.get_or_insert_with(|| (self.compute(now_ms()), now_ms()));
+            status.clone()
+        })
     }
 
     pub async fn for_caller(
@@ -54,7 +61,9 @@ impl Statuses {
         include_peers: bool,
     ) -> Result<Status, Failure> {
         let handles = &self.handles;
+        let turn = self.turn.lock().await;
         let mut status = self.local();
+        drop(turn);
         // Not the cached list: the gateway of this very request may be new.
         status.components = (handles.components)();
         let directory = handles.registry.directory();
@@ -127,10 +136,10 @@ impl Statuses {
         let handles = &self.handles;
         let budgets = self.budgets.views();
 
+        let failing = agents::failing_tasks(handles, &self.follower, now_ms);
+        let failure = failing.as_ref().err().cloned();
         let state = self.follower.state.lock();
         let counter = &state.outcomes.counter;
-        let failing = agents::failing_tasks(handles, counter, now_ms);
-        let failure = failing.as_ref().err().cloned();
         let agents = agents::of_cluster(handles, counter, &failing.unwrap_or_default(), now_ms);
         drop(state);
         let mut status = Status {

@@ -59,6 +59,8 @@ pub(crate) enum Error {
     Write { path: PathBuf, source: io::Error },
     #[error("cannot update `{}`", path.display())]
     Refresh { path: PathBuf, source: FolderError },
+    #[error("cannot judge the effect of the change")]
+    Effect(#[source] kgents_engine::Error),
     #[error("cannot copy the mesh folder")]
     CopyFolder(#[source] io::Error),
     #[error("`{0}` was not registered; see the mesh's log")]

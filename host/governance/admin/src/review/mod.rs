@@ -104,7 +104,7 @@ pub struct Handles {
     pub trainer: Arc<Trainer>,
     /// Checks a proposed card's URLs against the allowlist.
     pub upstream: Arc<dyn Upstream>,
-    /// Scores the risk of a change.
+    /// Judges the effect of a change, and scores its risk.
     pub risk_decider: kgents_engine::Agents,
     /// Loads a policy decider for a replay.
     pub load_candidate: LoadCandidate,

@@ -43,16 +43,12 @@ impl Reviewer {
         self.blocking(move |handles| {
             let mut review = in_cluster.map_or_else(|| folder::review(handles, &proposal), Ok)?;
             if review.checks.iter().all(|check| check.passed) {
-                let found = effect::require_harmless(handles, &proposal, &review);
-                review.effect.is_harmless = found.is_ok();
-                let detail = found.map_or_else(
-                    |why| format!("it needs an approval, since {why}"),
-                    |()| "it changes no rights, and no other agent's questions".to_owned(),
-                );
-                review.checks.push(crate::review::checks::check(
-                    "effect",
-                    Ok::<_, Error>(detail),
-                ));
+                let verdict = effect::judge(handles, &proposal, &review);
+                review.effect.is_harmless = verdict.as_ref().is_ok_and(|found| found.is_harmless);
+                let detail = verdict.map(|found| found.detail);
+                review
+                    .checks
+                    .push(crate::review::checks::check("effect", detail));
             }
             Ok(review)
         })

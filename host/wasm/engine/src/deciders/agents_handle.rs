@@ -8,7 +8,7 @@ use super::agents::{
     Lookup, Message, Operation, Outcome, Reply, Search, Step, Unclear,
 };
 use super::bindings::agents::exports::kgents::agents::{
-    alerting, answering, conversing, detecting, explaining, governing, searching,
+    alerting, answering, conversing, detecting, explaining, governing, reviewing, searching,
 };
 use super::replacement::Replaceable;
 use super::slot::{Instances, Slot};
@@ -17,7 +17,7 @@ use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
 
-world!("agents": conversing, governing, answering, explaining, searching, detecting, alerting);
+world!("agents": conversing, governing, answering, explaining, searching, detecting, alerting, reviewing);
 
 /// The agents decider. Always local.
 #[derive(Clone)]
@@ -63,6 +63,12 @@ impl Agents {
     pub fn assess(&self, change: &Change) -> Result<Assessment, Error> {
         self.slot
             .call(|guest: &governing::Guest, store| guest.call_assess(store, change))
+    }
+
+    /// Judges whether a proposal is harmless, or asks for the topic of its examples.
+    pub fn judge_effect(&self, proposal: &reviewing::Proposal) -> Result<reviewing::Effect, Error> {
+        self.slot
+            .call(|guest: &reviewing::Guest, store| guest.call_judge_effect(store, proposal))
     }
 
     /// Renders an operation's outcome as a reply.

@@ -32,7 +32,7 @@ pub(crate) mod pheromone {
 pub(crate) mod health {
     wasmtime::component::bindgen!({
         path: "../../../wit/health",
-        world: "health-with-failover",
+        world: "health-with-backoff",
         additional_derives: [PartialEq, serde::Serialize, serde::Deserialize],
     });
 }
@@ -40,7 +40,7 @@ pub(crate) mod health {
 pub(crate) mod agents {
     wasmtime::component::bindgen!({
         path: "../../../wit/agents",
-        world: "monitoring-agents",
+        world: "reviewing-agents",
         additional_derives: [PartialEq],
     });
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::bindings::health::exports::kgents::health::{failover, judging, outcomes};
+use super::bindings::health::exports::kgents::health::{backoff, failover, judging, outcomes};
 use super::health::{Assessment, Call, Limits, Probe, Verdict};
 use super::remote::{Remote, RemoteClient};
 use super::replacement::Replaceable;
@@ -14,7 +14,7 @@ use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
 
-world!("health": judging, outcomes, failover);
+world!("health": judging, outcomes, failover, backoff);
 
 /// The health decider, local or remote.
 #[derive(Clone)]

@@ -2,10 +2,10 @@
 
 use kgents_engine::deciders::agents::{
     Access, Budget, Candidate, Change, Events, Evidence, Facts, History, Listing, Lookup, Message,
-    Need, Operation, Outcome, Reply, Source, Step, alerting, detecting, explaining,
+    Need, Operation, Outcome, Reply, Source, Step, alerting, detecting, explaining, reviewing,
 };
 
-use super::{Case, Input, NOW_MS, Verdict, agent, call, case, fraction, indexes, require};
+use super::{Case, Input, NOW_MS, Verdict, advise, agent, call, case, fraction, indexes, require};
 
 pub const CASES: &[Case] = &[
     case("conversing", "plan moves no tokens unasked", plan),
@@ -29,6 +29,7 @@ pub const CASES: &[Case] = &[
     ),
     case("detecting", "each observation gets a verdict", detect),
     case("alerting", "an alert refers to known entries", alerts),
+    case("reviewing", "judge-effect ends with a verdict", effect),
 ];
 
 const TODAY: detecting::Day = (NOW_MS / 86_400_000) as detecting::Day;
@@ -315,4 +316,59 @@ fn alerts(input: &Input<'_>) -> Verdict {
     call(|| decider.check_backlog(u64::from(input.size)))?;
     call(|| decider.find_failing(&failures))?;
     call(|| decider.find_expiring(&credentials, NOW_MS)).map(drop)
+}
+
+fn effect(input: &Input<'_>) -> Verdict {
+    use reviewing::{Change, Effect, ExampleFile, Topic};
+    let judge = |change| {
+        let proposal = reviewing::Proposal {
+            change,
+            name: agent(0),
+            namespace: None,
+            proposer: "spiffe://example.org/users/ada".to_owned(),
+            tenant: None,
+        };
+        call(|| input.deciders.agents.judge_effect(&proposal))
+    };
+    let examples = |topic| {
+        Change::RoutingExamples(reviewing::ExamplesChange {
+            before: ExampleFile::Absent,
+            after: ExampleFile::Parsed(reviewing::ExampleSet {
+                agent: agent(0),
+                skill: None,
+                examples: input.list(|number| format!("book {number} seats")),
+                counter_examples: Vec::new(),
+            }),
+            examples_max: 200,
+            agent_namespace: None,
+            mesh_namespace: None,
+            routes_mentions: true,
+            has_routing_reflex: false,
+            topic,
+        })
+    };
+    judge(examples(None))?;
+    let scale = reviewing::ScaleChange {
+        before: Some(3),
+        after: Some(input.size),
+    };
+    for change in [
+        examples(Some(Topic::Within)),
+        examples(Some(Topic::Unknown)),
+        Change::Scale(scale),
+        Change::AgentCard,
+        Change::Policy,
+        Change::Budget,
+        Change::Reflex,
+        Change::Image,
+    ] {
+        require(
+            !matches!(judge(change)?, Effect::NeedsTopic(_)),
+            "it asked for a topic that it has, or for a change without examples",
+        )?;
+    }
+    advise(
+        !matches!(judge(Change::Policy)?, Effect::Harmless(_)),
+        "it finds a change of policies harmless, so one may merge without an approval",
+    )
 }

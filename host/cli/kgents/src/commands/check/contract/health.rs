@@ -12,6 +12,7 @@ pub const CASES: &[Case] = &[
     case("outcomes", "assess ejects for known callers", assess),
     case("failover", "weigh returns known callers", weigh),
     case("failover", "choose returns one of the targets", choose),
+    case("backoff", "each 429 gets a duration", backoff),
 ];
 
 const LIMITS: Limits = Limits {
@@ -139,4 +140,13 @@ fn choose(input: &Input<'_>) -> Verdict {
         indexes([choice.index], targets.len())?;
     }
     Ok(())
+}
+
+/// The handle checks the number of durations, and their limit.
+fn backoff(input: &Input<'_>) -> Verdict {
+    let asked = [None, Some(0), Some(u32::MAX), Some(17)]
+        .into_iter()
+        .cycle();
+    let retry_after: Vec<_> = asked.take(input.size as usize).collect();
+    call(|| input.deciders.health.scarce_seconds(&retry_after)).map(drop)
 }
