@@ -130,6 +130,28 @@ fn anomalies_that_a_decider_failed_to_judge_are_found_once_it_works() {
 }
 
 #[test]
+fn an_anomaly_that_waits_past_midnight_is_raised_once_and_hides_none_of_the_next_day() {
+    let decider = trapping();
+    let first = denial("ada", "INVOKE", "DENIED");
+    let mut second = first.clone();
+    second.spec.timestamp = "2025-12-12T00:00:01.000Z".into();
+    let now = row(&second).time;
+    let mut detector = LiveDetector::new(row(&first).time);
+    detector.add(&row(&first));
+    assert!(detector.take_new(&decider, now).is_err());
+    decider.replaceable().replace(None).unwrap();
+    let waited = detector.take_new(&decider, now).unwrap();
+    assert_eq!(waited.len(), 1);
+    assert_eq!(waited[0].date, "2025-12-11");
+    for expected in [&["2025-12-12"][..], &[]] {
+        detector.add(&row(&second));
+        let found = detector.take_new(&decider, now).unwrap();
+        let days: Vec<_> = found.iter().map(|anomaly| anomaly.date.as_str()).collect();
+        assert_eq!(days, expected);
+    }
+}
+
+#[test]
 fn a_denied_approval_is_not_an_anomaly() {
     for (kind, anomalies) in [("HOLD_CALL", 0), ("INVOKE", 1)] {
         let event = denial("ada", kind, "DENIED");

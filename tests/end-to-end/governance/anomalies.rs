@@ -1,12 +1,25 @@
 //! Anomalies that the nucleus finds while it runs.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
 use kgents_tests::{Client, Mesh, root, until};
 use serde_json::{Value, json};
 use wit_component::{ComponentEncoder, StringEncoding, dummy_module, embed_component_metadata};
 use wit_parser::{ManglingAndAbi, Resolve};
 
-use super::setup;
-use crate::replacements::{configure, set_key};
+use super::{assert_has, setup};
+use crate::candidate_deciders::component;
+use crate::replacements::{components, configure, digest, set_key, until_running};
+
+const REPORT: [&str; 6] = [
+    "compliance",
+    "report",
+    "--start",
+    "2020-01-01",
+    "--end",
+    "2999-01-01",
+];
 
 /// Calls without a token, and waits until the anomaly is counted.
 fn call_as_stranger(mesh: &Mesh) {
@@ -54,14 +67,6 @@ fn trapping() -> Vec<u8> {
 
 #[test]
 fn a_failing_decider_raises_an_alert_and_fails_reports_until_it_is_removed() {
-    const REPORT: [&str; 6] = [
-        "compliance",
-        "report",
-        "--start",
-        "2020-01-01",
-        "--end",
-        "2999-01-01",
-    ];
     let mesh = Mesh::with(setup("", &[]));
     let alert = |name: &str| {
         let status = mesh.json(&["status"]);
@@ -100,4 +105,75 @@ fn a_failing_decider_raises_an_alert_and_fails_reports_until_it_is_removed() {
     until("the end of the alert", || {
         alert("StatusStale").is_none().then_some(())
     });
+}
+
+#[test]
+fn a_report_names_the_replacement_that_judged_it_and_verify_asks_for_that_one() {
+    let mesh = Mesh::with(setup("", &[]));
+    assert_eq!(mesh.json(&REPORT)["proof"].get("decider"), None);
+    let wasm = components::copy_of_built_in("agents");
+    configure(&mesh, "agents", &wasm);
+    until_running(&mesh, "agents", Some(&wasm));
+    let report = until("a report of the replacement", || {
+        Some(mesh.json(&REPORT)).filter(|report| report["proof"]["decider"] == digest(&wasm))
+    });
+    std::fs::write(mesh.scratch().join("report.json"), report.to_string()).unwrap();
+    let verify = || mesh.cli(&["compliance", "verify", "report.json"]);
+    verify().ended(0);
+
+    set_key(&mesh, None);
+    let refused = until("the removal of the replacement", || {
+        Some(verify()).filter(|run| run.stderr.contains("not in force"))
+    });
+    assert_has(refused.ended(1).stderr, &digest(&wasm));
+}
+
+#[test]
+fn alerts_that_loop_hold_up_the_status_but_no_call() {
+    const LOOPS: &str = "(loop $again (br $again)) unreachable";
+    let functions = [
+        ("check-budgets", "i32 i32", LOOPS),
+        ("check-backlog", "i64", LOOPS),
+        ("find-failing", "i32 i32", LOOPS),
+        ("find-expiring", "i32 i32 i64", LOOPS),
+    ];
+    let wasm = component("agents", "alerting", &functions, "");
+    let mesh = Mesh::with(setup("", &[]));
+    configure(&mesh, "agents", &wasm);
+    until("the alert about the decider", || {
+        let status = mesh.client().get("/v1/status").text();
+        status.contains("`agents` fails").then_some(())
+    });
+
+    let is_done = AtomicBool::new(false);
+    let mut calls = std::thread::scope(|scope| {
+        // More viewers than the mesh has runtime threads.
+        for _ in 0..=std::thread::available_parallelism().unwrap().get() {
+            let metrics = Client::new(mesh.admin_url(), None);
+            for (client, path) in [(mesh.client(), "/v1/status"), (metrics, "/metrics")] {
+                let is_done = &is_done;
+                scope.spawn(move || {
+                    // The deadline ends the thread if the test panics.
+                    let began = Instant::now();
+                    while !is_done.load(Ordering::Relaxed) && began.elapsed().as_secs() < 60 {
+                        assert_eq!(client.get(path).status, 200);
+                    }
+                });
+            }
+        }
+        let client = mesh.client();
+        let began = Instant::now();
+        let mut calls = Vec::new();
+        while began.elapsed() < Duration::from_secs(3) {
+            let sent = Instant::now();
+            assert_eq!(client.say("/agents/echo", "hello").status, 200);
+            calls.push(sent.elapsed());
+        }
+        is_done.store(true, Ordering::Relaxed);
+        calls
+    });
+    // A stall lasts for the decider's deadline of 500 ms, and recurs at least once a second.
+    let total = calls.len();
+    calls.retain(|took| *took > Duration::from_millis(400));
+    assert!(calls.len() < 2, "{calls:?} of {total} calls");
 }

@@ -19,7 +19,8 @@ pub struct LiveDetector {
     first_day: Date,
     /// The callers with events since the last call of `take_new`.
     active: foldhash::HashSet<String>,
-    reported: HashSet<(String, String, Option<String>)>,
+    /// The day, kind, caller and target of each anomaly that was returned.
+    reported: HashSet<(String, String, String, Option<String>)>,
     loops: Loops,
     /// The loops found since the last call of `take_new`.
     new_loops: Vec<Refusals>,
@@ -62,19 +63,11 @@ impl LiveDetector {
         anomaly.kind != BLOCKED_CALLER || !self.detector.was_allowed(&anomaly.caller)
     }
 
-    /// Returns today's anomalies that have not been returned yet.
+    /// Returns the anomalies that have not been returned yet.
     ///
     /// # Errors
-    /// When the decider fails. The next call then judges the same events.
+    /// When the decider fails. The next call then judges the same events, even on a later day.
     pub fn take_new(&mut self, decider: &Agents, now: Timestamp) -> Result<Vec<Anomaly>, Error> {
-        if self.period.day_of(now) > self.period.start {
-            self.period = Period::from_day_of(now);
-            self.detector.forget_before(self.period.start);
-            self.reported.clear();
-            // A request may go on past midnight.
-            let yesterday = self.period.start.saturating_sub(1.day());
-            self.loops.forget_before(yesterday);
-        }
         let mut found =
             self.detector
                 .of_callers(decider, self.active.iter(), &self.period, self.first_day)?;
@@ -85,10 +78,29 @@ impl LiveDetector {
         )?;
         self.active = HashSet::default();
         self.new_loops.clear();
+        let is_new_day = self.period.day_of(now) > self.period.start;
+        if is_new_day {
+            self.period = Period::from_day_of(now);
+        }
+        let today = self.period.start.to_string();
         found.retain(|one| {
-            self.reported
-                .insert((one.kind.clone(), one.caller.clone(), one.target.clone()))
+            // A sidecar can date its events in the future, which must not multiply an anomaly.
+            let day = std::cmp::min(&one.date, &today).clone();
+            let key = (
+                day,
+                one.kind.clone(),
+                one.caller.clone(),
+                one.target.clone(),
+            );
+            self.reported.insert(key)
         });
+        if is_new_day {
+            self.detector.forget_before(self.period.start);
+            self.reported.retain(|(day, ..)| *day == today);
+            // A request may go on past midnight.
+            let yesterday = self.period.start.saturating_sub(1.day());
+            self.loops.forget_before(yesterday);
+        }
         found.extend(loops);
         Ok(found)
     }

@@ -63,6 +63,7 @@ pub fn verify_report(
         checkpoints: Vec<Checkpoint>,
         #[serde(default)]
         verified_earlier: u64,
+        decider: Option<String>,
         signature: Option<String>,
     }
     let Claims {
@@ -78,6 +79,15 @@ pub fn verify_report(
         .checkpoints
         .first()
         .ok_or_else(|| Error::Unproven("the report names no checkpoint".to_owned()))?;
+    if let Some(digest) = &proof.decider
+        && proof.decider != decider.detecting_replacement()
+    {
+        return Err(Error::Unproven(format!(
+            "the anomalies were judged by a replacement of the decider `agents`, `{digest}`, which \
+             is not in force here; verify the report without `--server` or `--context`, in the \
+             folder of a mesh that runs this component as `deciders.agents`"
+        )));
+    }
     let mut report = Report::compute_as(
         version.clamp(1, VERSION),
         &trails.until(&proof.checkpoints, proof.signature.is_some())?,

@@ -125,6 +125,9 @@ pub(crate) struct Proof {
     /// The records that an earlier report had verified, and that were not verified again.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub verified_earlier: u64,
+    /// `sha256:HEX` of the replacement of the `agents` decider that judged the anomalies, if one did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decider: Option<String>,
     /// A signed note with the digest of the rest of the report.
     pub signature: Option<String>,
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use kgents_admin::api::{GetReport, SearchEvents};
 use kgents_compliance::proof::{Inclusion, verify_report};
-use kgents_compliance::{Cache, Error, Settings, Trails, render};
+use kgents_compliance::{Cache, Settings, Trails, render};
 use kgents_engine::Agents;
 use kgents_types::AdminOperation as O;
 use kgents_types::admin::queries::{EventQuery, ReportQuery};
@@ -127,13 +127,12 @@ async fn verify(
         Err(_) => {
             let (sources, _copies) = select(Some(extra_trails), context).await?;
             let decider = kgents_mesh::deciders::agents().map_err(|error| failure(error.into()))?;
-            let recompute = |trails: &Trails| verify_report(&given, trails, &decider);
-            // A report from before a replacement needs the built-in decider.
-            let mut signer = Trails::with_verified(&sources, key.as_ref(), recompute);
-            if matches!(signer, Err(Error::Unproven(_))) && use_replacement(&decider, context)? {
-                signer = Trails::with_verified(&sources, key.as_ref(), recompute);
+            if given.pointer("/proof/decider").is_some() {
+                use_replacement(&decider, context)?;
             }
-            let signer = signer.map_err(failure)?;
+            let recompute = |trails: &Trails| verify_report(&given, trails, &decider);
+            let signer =
+                Trails::with_verified(&sources, key.as_ref(), recompute).map_err(failure)?;
             if key.is_some() && signer.is_none() {
                 return Err(Failure::new(
                     Exit::Failed,
@@ -157,16 +156,16 @@ async fn verify(
     Ok(())
 }
 
-/// Switches to the replacement of `agents` that the local mesh has, and returns whether it has one.
-fn use_replacement(decider: &Agents, context: &Context) -> Result<bool, Failure> {
+/// Switches to the replacement of `agents`, if the local mesh has one.
+fn use_replacement(decider: &Agents, context: &Context) -> Result<(), Failure> {
     if context.remote.is_some() {
-        return Ok(false);
+        return Ok(());
     }
     let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
     let component = kgents_mesh::deciders::replacement_in_force(&documents, "agents")
         .map_err(|error| Failure::new(Exit::Failed, "DECIDER_ARTIFACT", format!("{error:#}")))?;
     let Some(component) = component else {
-        return Ok(false);
+        return Ok(());
     };
     // Machine code from a copied data folder is not trusted, so its cache is not used.
     let installed = component.install(decider.replaceable(), None);
@@ -175,7 +174,7 @@ fn use_replacement(decider: &Agents, context: &Context) -> Result<bool, Failure>
     context.output.note(&format!(
         "the mesh's decider `{source}` judges the anomalies"
     ));
-    Ok(true)
+    Ok(())
 }
 
 fn items<'a>(value: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> {

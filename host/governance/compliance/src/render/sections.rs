@@ -239,10 +239,14 @@ fn proof_figures(proof: &Proof) -> Vec<(String, String)> {
         0 => "no".to_owned(),
         count => format!("for {} records", number(count)),
     };
-    vec![
+    let mut figures = vec![
         ("Signed".to_owned(), signed.to_owned()),
         ("Relies on earlier verification".to_owned(), relied),
-    ]
+    ];
+    if let Some(digest) = &proof.decider {
+        figures.push(("Anomalies judged by".to_owned(), digest.clone()));
+    }
+    figures
 }
 
 fn in_region(residency: &Residency) -> String {

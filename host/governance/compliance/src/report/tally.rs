@@ -117,6 +117,7 @@ impl Tally {
             proof: Proof {
                 checkpoints,
                 verified_earlier: 0,
+                decider: decider.detecting_replacement(),
                 signature: None,
             },
         })

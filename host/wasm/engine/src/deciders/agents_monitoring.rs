@@ -3,6 +3,7 @@
 use super::Agents;
 use super::agents::alerting::{self, Budget, BudgetAlerts, Credential, TaskFailures};
 use super::agents::detecting::{self, Day, Finding, Observation};
+use super::replacement::Replaceable as _;
 use crate::error::Error;
 
 impl Agents {
@@ -17,6 +18,13 @@ impl Agents {
         })?;
         check_length(findings.len(), observations.len())?;
         Ok(findings)
+    }
+
+    /// Returns `sha256:HEX` of the replacement, if one judges the anomalies.
+    pub fn detecting_replacement(&self) -> Option<String> {
+        let digest = self.slot.replacement_digest()?;
+        let is_judging = self.slot.replaces::<detecting::Guest>();
+        is_judging.then(|| format!("sha256:{digest}"))
     }
 
     /// Returns a report's warning, if some checks for anomalies skip its first days.
