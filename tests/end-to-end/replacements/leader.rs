@@ -55,6 +55,9 @@ fn a_policy_decider_is_swapped_without_a_restart_and_each_event_names_it() {
     );
     assert_has(mesh.cli(&["status"]).stdout, "deciders/policy.wasm");
     assert!(!mesh.log().contains("restart the mesh"));
+    let denied = call(&mesh, "eve");
+    let why = mesh.cli(&["why", denied.header("kgents-event").unwrap()]);
+    assert_has(why.stdout, &format!("policy {replaced:.19}"));
 
     mesh.kill();
     mesh.up();
@@ -85,7 +88,8 @@ fn a_policy_decider_that_traps_loops_exhausts_its_memory_or_omits_a_verdict_allo
     ] {
         let answer = mesh.client_of(user).say("/agents/parrot", "forbidden");
         assert_eq!(answer.status, 503, "{}", answer.text());
-        assert_has(answer.text(), &format!("decider `policy` failed ({code})"));
+        let named = "`deciders/policy.wasm`, the replacement of the decider `policy`";
+        assert_has(answer.text(), &format!("{named}, failed ({code})"));
         assert_has(
             rows(&mesh, "policy")[0]["problem"].to_string(),
             &format!("`deciders/policy.wasm`: decider `policy` {problem}"),
@@ -112,7 +116,10 @@ fn an_unusable_file_is_refused_by_name_and_the_active_decider_stays_also_after_a
         (b"<html>404</html>".to_vec(), "not a WebAssembly component"),
         (Vec::new(), "the file is empty"),
         (good[..good.len() / 2].to_vec(), "unexpected end"),
-        (components::trapping("health"), "it exports `kgents:health/"),
+        (
+            components::trapping("health"),
+            "it is a component for `health`",
+        ),
         (components::trapping("policy"), "decider `policy` trapped"),
         (vec![0; 33 << 20], "larger than the limit"),
     ] {
@@ -134,14 +141,36 @@ fn an_unusable_file_is_refused_by_name_and_the_active_decider_stays_also_after_a
     mesh.restart();
     assert!(!allows(&mesh, "eve"));
     until_warned(&mesh, "policy", "trapped");
-    // A mistake in mesh.yaml removes no key.
-    save(&mesh, "deciders/policy.wasm", &good);
-    until_running(&mesh, "policy", Some(&good));
+}
+
+#[test]
+fn no_mistake_in_mesh_yaml_lifts_a_replacement() {
+    let agent = Agent::start();
+    let mesh = start(&agent);
+    let wasm = components::policy(&mesh);
+    configure(&mesh, "policy", &wasm);
+    until_running(&mesh, "policy", Some(&wasm));
+    let good = std::fs::read(mesh.dir().join("mesh.yaml")).unwrap();
+
     set_key(&mesh, Some("policy: registry.example/acme/policy:latest"));
-    until("the mistake", || {
-        mesh.log().contains("@sha256:").then_some(())
+    let row = until("the mistake", || rows(&mesh, "deciders").pop());
+    assert_has(row["warning"].to_string(), "`deciders.policy` is invalid");
+    assert!(!allows(&mesh, "eve"));
+
+    set_key(&mesh, Some("health: deciders/policy.wasm"));
+    until_warned(&mesh, "policy", "under the key of another decider");
+    assert!(rows(&mesh, "deciders").is_empty());
+    assert!(!allows(&mesh, "eve"));
+
+    // As by `render >mesh.yaml`. The mesh has seen the empty file once it asks for a restart.
+    save(&mesh, "mesh.yaml", b"");
+    until("the reload", || {
+        mesh.log().contains("restart the mesh").then_some(())
     });
     assert!(!allows(&mesh, "eve"));
+    save(&mesh, "mesh.yaml", &good);
+    until_running(&mesh, "policy", Some(&wasm));
+    assert_has(change(&mesh, 1), &digest(&wasm));
 }
 
 #[test]
@@ -191,6 +220,12 @@ fn the_other_deciders_can_be_replaced_too_and_their_traps_stop_no_call() {
         until_running(&mesh, decider, Some(&components::trapping(decider)));
     }
     assert!(allows(&mesh, "ada"));
+    until("an unknown health", || {
+        let shown = mesh.cli(&["agents", "show", "parrot"]).stdout;
+        shown
+            .contains("unknown (its probes cannot be judged")
+            .then_some(())
+    });
     let asked = mesh.client().say("/agents/b-gent", "what is my balance?");
     assert!(asked.json().get("result").is_none(), "{}", asked.text());
     assert_has(

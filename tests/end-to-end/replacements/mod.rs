@@ -14,7 +14,11 @@ use sha2::{Digest as _, Sha256};
 const POLICY: &str = r#"@id("all") permit (principal, action in [Action::"use"], resource);"#;
 
 fn setup() -> Setup {
-    crate::governance::setup("", &[("policies/all.cedar", POLICY)])
+    // A setting that is not the default, so that an empty mesh.yaml is a change.
+    crate::governance::setup(
+        "limits: { body: 65536 }\n",
+        &[("policies/all.cedar", POLICY)],
+    )
 }
 
 pub fn digest(wasm: &[u8]) -> String {

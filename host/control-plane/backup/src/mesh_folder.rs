@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
-use kgents_config::deciders::DECIDERS;
+use kgents_config::deciders::{Configured, DECIDERS};
 use kgents_config::folder::{self, KINDS, is_mesh_file, mesh_file};
 use kgents_config::run::{Found, find};
 use kgents_config::snapshot::Snapshot;
@@ -110,10 +110,10 @@ impl Collected {
             collected.add_folder(dir);
         }
         if let Some(stored) = stored {
-            for path in own.unwrap_or_default().differences(stored) {
+            let own = own.unwrap_or_default();
+            for path in own.differences(stored) {
                 if is_decider(&path) {
-                    let key = format!("the `{path}` in force, which this replica's folder lacks");
-                    collected.left_out.insert(key);
+                    collected.add_replacement(&path, [&own, stored]);
                     continue;
                 }
                 let bytes = stored.0.get(&path).and_then(|file| file.bytes.clone());
@@ -127,6 +127,24 @@ impl Collected {
             }
         }
         collected
+    }
+
+    /// Takes the stored version of a replacement whose file this replica's mesh.yaml names too.
+    fn add_replacement(&mut self, key: &str, own_and_stored: [&Snapshot; 2]) {
+        let [own, stored] = own_and_stored
+            .map(|files| Configured::from_entry(files.0.get(key)?.bytes.as_ref()?).ok());
+        if let Some((own, stored)) = own.zip(stored)
+            && let Some(file) = own.source.file().filter(|_| own.source == stored.source)
+        {
+            let name = file.components().filter(|part| *part != Component::CurDir);
+            self.files.insert(name.collect(), stored.wasm);
+            self.left_out
+                .insert(format!("this replica's version of {}", file.display()));
+        } else {
+            let lacking =
+                format!("the `{key}` in force, which this replica's mesh.yaml does not have");
+            self.left_out.insert(lacking);
+        }
     }
 
     fn add_folder(&mut self, dir: &Path) {

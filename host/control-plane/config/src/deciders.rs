@@ -223,13 +223,20 @@ impl Configured {
             return Ok(None);
         }
         let bytes = bytes_up_to(copy, entry.as_ref(), 2 * COMPONENT_BYTES_MAX)?;
-        let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
-        let source = String::from_utf8_lossy(parts.next().unwrap_or_default()).parse();
         let invalid = |error: ValueError| file_error(entry.as_ref(), error.to_string());
-        Ok(Some(Self {
-            source: source.map_err(invalid)?,
+        Self::from_entry(&bytes).map(Some).map_err(invalid)
+    }
+
+    /// Decodes an entry of a snapshot.
+    ///
+    /// # Errors
+    /// If its first line is no source.
+    pub fn from_entry(bytes: &[u8]) -> Result<Self, ValueError> {
+        let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
+        Ok(Self {
+            source: String::from_utf8_lossy(parts.next().unwrap_or_default()).parse()?,
             wasm: parts.next().unwrap_or_default().to_vec(),
-        }))
+        })
     }
 }
 

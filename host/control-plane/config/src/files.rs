@@ -26,6 +26,20 @@ impl std::fmt::Display for FileError {
     }
 }
 
+/// Names the files and keys of mistakes, without the parser's messages, which can quote a secret.
+pub fn name_mistakes(errors: &[FileError]) -> String {
+    let name = |error: &FileError| {
+        let file = error.file.display();
+        match (error.mistake.path.as_str(), error.mistake.line) {
+            ("", 0) => format!("{file} does not load"),
+            ("", line) => format!("{file} has a mistake in line {line}"),
+            (key, _) => format!("{file}: `{key}` is invalid"),
+        }
+    };
+    let names: Vec<String> = errors.iter().map(name).collect();
+    format!("{}; run `kgents check` there", names.join(", "))
+}
+
 /// Calls `read` on each file in a subfolder that has one of the extensions, in path order.
 /// Hidden files are skipped.
 pub(super) fn each<T>(

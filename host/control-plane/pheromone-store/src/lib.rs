@@ -385,5 +385,5 @@ fn unavailable(error: &kgents_engine::Error) -> Failure {
         FailureKind::Unavailable,
         error.for_caller("pheromone evaluation is temporarily unavailable"),
     )
-    .hint("try again")
+    .hint(error.hint("try again"))
 }

@@ -327,7 +327,14 @@ impl Health {
             Ok(verdict) => verdict,
             Err(error) => {
                 tracing::error!(code = error.code(), %error, "the health decider failed");
-                return false;
+                // Other failures pass. That of a replacement may last, and the last verdict with it.
+                if !matches!(error, kgents_engine::Error::Replacement { .. }) {
+                    return false;
+                }
+                kgents_engine::deciders::health::Verdict {
+                    status: Verdict::Unknown,
+                    reason: error.for_caller("its probes cannot be judged"),
+                }
             }
         };
         // Only the message, since every caller that may list the agent gets the reason.

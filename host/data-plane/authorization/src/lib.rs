@@ -348,7 +348,7 @@ impl PolicyStore {
                 FailureKind::Unavailable,
                 error.for_caller("the policies cannot be evaluated now"),
             )
-            .hint("try again; requests are denied while policies cannot be evaluated")
+            .hint(error.hint("try again; requests are denied while policies cannot be evaluated"))
         })
     }
 }

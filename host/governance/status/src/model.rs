@@ -58,7 +58,7 @@ pub struct Status {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ComponentStatus")]
 pub struct Component {
-    /// `gateway`, or a decider's name.
+    /// `gateway`, or a decider's name. `deciders` stands for all of them while mesh.yaml is invalid.
     pub name: String,
     /// Where it runs: `nucleus`, a remote decider's URL, or a gateway's name and IP address. A
     /// standby or a sidecar is listed only while it runs another decider than the leader.

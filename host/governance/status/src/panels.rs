@@ -190,19 +190,17 @@ impl Status {
             let state = match (&component.problem, &component.digest) {
                 (Some(problem), _) => format!("down: {problem}"),
                 (None, Some(digest)) => format!("{digest:.19}"),
-                (None, None) if component.warning.is_some() => "built in".to_owned(),
                 (None, None) => "no digest reported".to_owned(),
             };
             let source = component.source.as_ref();
             let source = source.map(|source| format!("{source}, "));
-            let mut value = format!(
-                "{} ({}{state})",
-                component.location,
-                source.unwrap_or_default()
-            );
-            if let Some(warning) = &component.warning {
-                value = format!("{value}: {warning}");
-            }
+            let location = &component.location;
+            let running = format!("{location} ({}{state})", source.unwrap_or_default());
+            let value = match &component.warning {
+                Some(warning) if component.digest.is_none() => format!("{location}: {warning}"),
+                Some(warning) => format!("{running}: {warning}"),
+                None => running,
+            };
             (component.name.clone(), value)
         });
         ("Components", rows.collect())

@@ -130,18 +130,28 @@ impl Error {
     }
 
     /// Returns a message for callers: `summary`, and the cause if a remote decider or a replacement
-    /// failed. Other causes, and the decider's URL or file, are only for the log.
+    /// failed. Other causes, and a remote decider's URL, are only for the log.
     pub fn for_caller(&self, summary: &str) -> String {
         match self {
             Self::Remote {
                 decider, detail, ..
             } => format!("{summary}: the remote decider `{decider}` failed: {detail}"),
-            Self::Replacement { error, .. } => format!(
-                "{summary}: the replacement of the decider `{}` failed ({})",
+            Self::Replacement { file, error } => format!(
+                "{summary}: `{file}`, the replacement of the decider `{}`, failed ({})",
                 error.decider().unwrap_or_default(),
                 error.code()
             ),
             _ => summary.to_owned(),
+        }
+    }
+
+    /// Returns the advice that goes with [`Self::for_caller`]: `usual`, unless a replacement failed.
+    pub fn hint(&self, usual: &'static str) -> &'static str {
+        match self {
+            Self::Replacement { error, .. } if !matches!(**error, Self::Busy { .. }) => {
+                "the operator must correct that component, or remove its key under `deciders` in mesh.yaml"
+            }
+            _ => usual,
         }
     }
 

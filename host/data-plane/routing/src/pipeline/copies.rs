@@ -130,6 +130,10 @@ impl Routing {
         let winner = copies.get(choice.index as usize).ok_or_else(undecided)?;
         if winner.name != chosen.name {
             tracing::debug!(scored = %chosen.name, copy = %winner.name, "the router chose a copy");
+            decision.reason = format!(
+                "{}; the router prefers its copy `{}`",
+                decision.reason, winner.name
+            );
             decision.agent = Some(winner.name.clone());
             decision.cluster = Some(winner.cluster.to_string());
         }

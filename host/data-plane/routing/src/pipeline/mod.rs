@@ -429,7 +429,7 @@ fn router_failed(error: kgents_engine::Error) -> Failure {
         FailureKind::Unavailable,
         error.for_caller("the router is temporarily unavailable"),
     )
-    .hint("try again")
+    .hint(error.hint("try again"))
 }
 
 fn undecided() -> Failure {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_config::deciders::{ComponentSource, Configured, DECIDERS};
+use kgents_config::files::name_mistakes;
 use kgents_config::{Config, folder};
 use kgents_engine::checksummed::Digest;
 use kgents_engine::{Deciders, Replaceable};
@@ -25,6 +26,9 @@ use crate::Failure;
 /// How soon a replacement that is not in force is tried again. A registry or a disk that recovers
 /// changes no watched file.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
+/// How long an empty mesh.yaml counts as being written, as by `render >mesh.yaml`. Applying it at once
+/// would lift every replacement.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How often a standby reads which replacements are in force.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 
@@ -34,6 +38,8 @@ pub(crate) struct Loader {
     data_dir: PathBuf,
     /// Why the configured replacement of a decider is not in force.
     problems: Mutex<BTreeMap<&'static str, String>>,
+    /// The mistakes of mesh.yaml, while none of its `deciders` applies because of them.
+    pub mistakes: Mutex<Option<String>>,
     /// Gets a value after each switch.
     pub switched: watch::Sender<()>,
     /// Locked while a standby switches, so that no such switch follows its start as the leader.
@@ -54,6 +60,15 @@ impl Folders {
             rules_dir: config.rules_dir.clone(),
             mesh_dir: config.mesh_dir.clone(),
         }
+    }
+
+    fn is_being_written(&self) -> bool {
+        let dir = self.mesh_dir.as_deref();
+        let file = dir.and_then(|dir| dir.join(folder::mesh_file(dir)?).metadata().ok());
+        let emptied = file
+            .filter(|file| file.len() == 0)
+            .and_then(|file| file.modified().ok());
+        emptied.is_some_and(|at| at.elapsed().is_ok_and(|age| age < WRITE_TIME_MAX))
     }
 
     fn read(&self, decider: &str, entry: &str) -> anyhow::Result<Option<Configured>> {
@@ -83,6 +98,7 @@ impl Loader {
             stored: Stored::of(&state.documents()),
             data_dir: state.data_dir().to_owned(),
             problems: Mutex::default(),
+            mistakes: Mutex::default(),
             switched: watch::Sender::default(),
             is_leader: Mutex::default(),
         })
@@ -133,9 +149,9 @@ impl Loader {
         mut reloads: watch::Receiver<()>,
         router_switched: impl Fn() + Clone + Send + 'static,
     ) {
-        let mut is_stored = false;
+        let mut is_settled = false;
         loop {
-            let is_pending = !is_stored || !self.problems.lock().is_empty();
+            let is_pending = !is_settled || !self.problems.lock().is_empty();
             tokio::select! {
                 reloaded = reloads.changed() => if reloaded.is_err() {
                     return;
@@ -148,13 +164,17 @@ impl Loader {
             let reloading = spawn_blocking(move || {
                 let router = loader.deciders.router.replaceable();
                 let before = router.generation();
+                if folders.is_being_written() {
+                    tracing::debug!("mesh.yaml is empty; waiting for the rest of it");
+                    return false;
+                }
                 loader.reload(&folders);
                 if router.generation() != before {
                     router_switched();
                 }
                 loader.store()
             });
-            is_stored = reloading.await.unwrap_or_else(|error| {
+            is_settled = reloading.await.unwrap_or_else(|error| {
                 tracing::error!(%error, "cannot reload the deciders");
                 false
             });
@@ -162,16 +182,33 @@ impl Loader {
     }
 
     fn reload(&self, folders: &Folders) {
-        // The reload of the folder reports an invalid mesh.yaml.
         let rules_dir = folders.rules_dir.as_deref();
-        if rules_dir.is_some_and(|dir| folder::read_mesh(dir).is_err()) {
+        let mistakes = rules_dir.and_then(|dir| folder::read_mesh(dir).err());
+        *self.mistakes.lock() = mistakes.as_deref().map(name_mistakes);
+        if mistakes.is_some() {
+            self.problems.lock().clear();
             return;
         }
         let in_force = self.in_force();
-        for (decider, (name, entry)) in self.deciders.all().into_iter().zip(DECIDERS) {
-            let configured = folders.read(name, entry);
-            let applied = configured.and_then(|wanted| self.apply(decider, wanted, &in_force));
-            self.note(name, applied.err().as_ref());
+        let configured = DECIDERS.map(|(name, entry)| folders.read(name, entry));
+        let named: Vec<String> = configured
+            .iter()
+            .flatten()
+            .flatten()
+            .map(|one| one.source.to_string())
+            .collect();
+        for (decider, configured) in self.deciders.all().into_iter().zip(configured) {
+            let applied = configured.and_then(|wanted| {
+                // A component is of one decider, so that other key is a mistake.
+                let moved = in_force
+                    .get(decider.name())
+                    .filter(|entry| named.contains(&entry.source));
+                if let (None, Some(Entry { source, .. })) = (&wanted, moved) {
+                    anyhow::bail!("mesh.yaml has `{source}` under the key of another decider");
+                }
+                self.apply(decider, wanted, &in_force)
+            });
+            self.note(decider.name(), applied.err().as_ref());
         }
     }
 

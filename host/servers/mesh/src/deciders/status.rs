@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kgents_config::MESH_FILE;
 use kgents_engine::Replaceable;
 use kgents_listener::http_handler::seen_gateways::SeenGateway;
 use kgents_peer::items::DECIDERS_OF_SIDECAR;
@@ -48,6 +49,13 @@ impl DeciderStatus {
                 components.extend(lagging(decider, "sidecar", &self.sidecars.deciders()));
             }
         }
+        let mistakes = self.loader.mistakes.lock().clone();
+        components.extend(mistakes.map(|mistakes| Component {
+            name: "deciders".to_owned(),
+            location: MESH_FILE.to_owned(),
+            warning: Some(format!("no change applies, because {mistakes}")),
+            ..Component::default()
+        }));
         components
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kgents_audit::Trail;
-use kgents_config::files::FileError;
+use kgents_config::files::name_mistakes;
 use kgents_config::folder::{self, AGENTS};
 use kgents_config::snapshot::File;
 use kgents_config::{Config, MESH_FILE};
@@ -145,18 +145,4 @@ impl Replica {
         });
         Ok(config)
     }
-}
-
-/// Names the files and keys of mistakes, without the parser's messages, which can quote a secret.
-pub(super) fn name_mistakes(errors: &[FileError]) -> String {
-    let name = |error: &FileError| {
-        let file = error.file.display();
-        match (error.mistake.path.as_str(), error.mistake.line) {
-            ("", 0) => format!("{file} does not load"),
-            ("", line) => format!("{file} has a mistake in line {line}"),
-            (key, _) => format!("{file}: `{key}` is invalid"),
-        }
-    };
-    let names: Vec<String> = errors.iter().map(name).collect();
-    format!("{}; run `kgents check` there", names.join(", "))
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use kgents_config::files::name_mistakes;
 use kgents_config::merge::{Base, Sides};
 use kgents_config::snapshot::{File, Snapshot};
 use kgents_config::{Config, MESH_FILE, MeshFile, Problems, folder};
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::COPY;
 use super::leader::Term;
-use super::own_settings::{ConfigToLead, name_mistakes};
+use super::own_settings::ConfigToLead;
 use super::store::Stored;
 use crate::listener::Addresses;
 use crate::settings::prepared::Prepared;

@@ -14,8 +14,7 @@ use crate::checksummed::Digest;
 use crate::config::CallLimits;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::memory_limiter::CallFailure;
-use crate::pool::{Pool, PooledInstance, failure};
+use crate::pool::{Pool, PooledInstance};
 use crate::store::StoreData;
 
 /// How long a failure of a replacement counts as recent.
@@ -87,8 +86,12 @@ impl<W: World> Version<W> {
 
     /// Creates an instance that holds no policies and no model.
     pub fn instance(&self, limits: &CallLimits) -> Result<PooledInstance<W>, Error> {
-        PooledInstance::load(&self.engine, limits, |store| self.instantiate(store))
-            .map_err(|error| self.load_failure(limits, &error))
+        PooledInstance::load(&self.engine, limits, |store| self.instantiate(store)).map_err(
+            |error| Error::Instance {
+                decider: self.decider.clone(),
+                detail: format!("{error:#}"),
+            },
+        )
     }
 
     /// Fills a pool with such instances.
@@ -97,17 +100,6 @@ impl<W: World> Version<W> {
         let version = Arc::clone(self);
         let make = Box::new(move || version.instance(&limits));
         Pool::new(&self.engine, &self.decider, limits, None, make)
-    }
-
-    /// Converts the error of creating an instance.
-    pub fn load_failure(&self, limits: &CallLimits, error: &wasmtime::Error) -> Error {
-        match CallFailure::of(error) {
-            CallFailure::Trapped(_) => Error::Instance {
-                decider: self.decider.clone(),
-                detail: format!("{error:#}"),
-            },
-            CallFailure::Memory | CallFailure::Deadline => failure(&self.decider, limits, error),
-        }
     }
 
     /// Adds the file's name to an error of a replacement, and keeps the error for the status.
@@ -138,12 +130,14 @@ fn no_interface<W: World>(engine: &Engine, component: &InstancePre<StoreData>) -
     let expected = W::INTERFACES.iter();
     let expected: Vec<String> = expected.map(|name| export_name(W::NAME, name)).collect();
     let kind = component.component().component_type();
-    let found = match kind.exports(engine.wasmtime()).next() {
-        Some((name, _)) => format!("`{name}`"),
-        None => "nothing".to_owned(),
-    };
+    let found = kind.exports(engine.wasmtime()).next().map(|(name, _)| name);
+    let package = found.and_then(|name| name.strip_prefix("kgents:")?.split_once('/'));
+    if let Some((other, _)) = package.filter(|(package, _)| *package != W::NAME) {
+        return format!("it is a component for `{other}`, not for `{}`", W::NAME);
+    }
     format!(
-        "it exports {found}, and must export at least one of {}",
+        "it exports {}, and must export at least one of {}",
+        found.map_or_else(|| "nothing".to_owned(), |name| format!("`{name}`")),
         expected.join(", ")
     )
 }

@@ -123,7 +123,8 @@ impl Candidate {
         };
         if let Err(failure) = install(component, decider, context) {
             let fix = format!(
-                "build a component without imports that exports an interface of wit/{name}"
+                "build a component that exports an interface of wit/{name} and imports nothing; \
+                 in Rust, use the target wasm32-unknown-unknown"
             );
             let message = format!("`{key}`: {}", failure.message);
             return vec![Finding::fail(SUBJECT, message, fix)];

@@ -19,6 +19,7 @@ use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::audit::Reason;
+use kgents_types::json::escape_invisible;
 use kgents_types::{Failure, FailureKind};
 
 use crate::context::mesh_decision;
@@ -70,6 +71,7 @@ impl<'a> Asker<'a> {
         let is_generated = found
             .as_ref()
             .is_some_and(|event| event.spec.action.input_hash == GENERATED);
+        let replaced = found.as_ref().and_then(replaced_deciders);
         let read = found.clone().filter(lookup::saw_failed_task);
         let message = match &read {
             Some(read) => self.find_message(read).await?,
@@ -112,9 +114,12 @@ impl<'a> Asker<'a> {
         let cause = decider.find_cause(&request).map_err(decider_failed)?;
         let call = request.calls.get(cause.unwrap_or(request.focus) as usize);
         let surroundings = self.surroundings(call);
-        let explanation = decider
+        let mut explanation = decider
             .explain(&request, &surroundings)
             .map_err(decider_failed)?;
+        if let Some(note) = replaced {
+            explanation.text = format!("{}\n\n{note}", explanation.text.trim_end());
+        }
         let waterfall = Waterfall::new(&tree, &request, &costs);
         Ok(Why::new(&request, explanation, waterfall, is_generated))
     }
@@ -143,12 +148,26 @@ impl<'a> Asker<'a> {
     }
 }
 
+/// Names the replacements under which an event's call ran. The explanation assumes the built-in rules.
+fn replaced_deciders(event: &AgentAuditEvent) -> Option<String> {
+    let deciders = event.metadata.deciders.iter();
+    let named: Vec<String> = deciders
+        .map(|(name, digest)| escape_invisible(&format!("{name} {digest:.19}")).to_string())
+        .collect();
+    (!named.is_empty()).then(|| {
+        format!(
+            "Replaced deciders were in force, and may have other rules: {}.",
+            named.join(", ")
+        )
+    })
+}
+
 fn decider_failed(error: kgents_engine::Error) -> Failure {
     tracing::error!(code = error.code(), %error, "the agents decider failed");
     Failure::new(
         FailureKind::Unavailable,
-        "the agents decider could not explain the request",
+        error.for_caller("the agents decider could not explain the request"),
     )
-    .hint("try again, or read its calls with `kgents audit tree EVENT`")
+    .hint(error.hint("try again, or read its calls with `kgents audit tree EVENT`"))
     .with_detail(&error.to_string())
 }
