@@ -325,7 +325,7 @@ fn effect(input: &Input<'_>) -> Verdict {
             change,
             name: agent(0),
             namespace: None,
-            proposer: "spiffe://example.org/users/ada".to_owned(),
+            proposer: kgents_types::caller::anonymous_id("example.org"),
             tenant: None,
         };
         call(|| input.deciders.agents.judge_effect(&proposal))
