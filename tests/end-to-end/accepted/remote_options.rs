@@ -55,6 +55,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("router fit", "--train questions.jsonl"),
     ("router lint", ""),
     ("router lint", "--cards questions.jsonl"),
+    ("router replay", "--with x"),
     ("schema", "mesh"),
     ("sidecar", "--server http://MOCK/elsewhere --agent x"),
     ("ui", "--no-open"),
