@@ -26,7 +26,7 @@ fn an_export_with_an_unusable_decider_names_the_problem_and_writes_nothing() {
     for (values, exit, problem) in [
         ("health=missing.wasm", 1, "missing.wasm"),
         ("health=text.wasm", 1, "not a WebAssembly component"),
-        ("router=a.wasm", 1, "kgents:router/routing"),
+        ("router=a.wasm", 1, "for `health`, not for `router`"),
         (
             "agents=a.wasm",
             2,
