@@ -44,7 +44,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         for tokens in [8, 16, 32, 256] {
             let text = text_of(&encoder, tokens)?;
             let runs = (3200 / tokens / share).max(3);
-            let times = Times::measure(runs, || black_box(encoder.encode(&text)));
+            let times = Times::try_measure(runs, || black_box(encoder.encode(&text)))?;
             row(
                 &mut table,
                 &format!("{}: one text", kernel.name()),
@@ -55,9 +55,9 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         }
         let text = text_of(&encoder, 16)?;
         let batch = vec![text.as_str(); 32];
-        let times = Times::measure((20 / share).max(3), || {
+        let times = Times::try_measure((20 / share).max(3), || {
             black_box(encoder.encode_all(&batch))
-        });
+        })?;
         row(
             &mut table,
             &format!("{}: 32 texts at once", kernel.name()),
@@ -67,8 +67,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         );
     }
     table.note(
-        "A query has 8 to 32 tokens. A text of up to 64 tokens is split across two cores if one is \
-         idle. All kernels give bit-identical results. \
+        "A query has 8 to 32 tokens. All kernels give bit-identical results. \
          The multiply-add rate counts only the weight matrices.",
     );
     Ok(vec![table])

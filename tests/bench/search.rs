@@ -4,7 +4,7 @@ pub mod cards;
 
 use std::hint::black_box;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use kgents_encoder::{Embedding, Encoder, Quantized, Query};
 use kgents_search::{AgentDoc, AgentKey, Index};
 
@@ -86,7 +86,7 @@ impl Fixture {
         row("lexical search", 0, self.search(false));
         row("hybrid search, top 32", vectors, self.search(true));
         if let Ok(encoder) = encoder::open() {
-            let times = self.encoded(&encoder);
+            let times = self.encoded(&encoder)?;
             row("encoding and hybrid search", vectors, times);
         }
         row("index update for one card", 0, self.change()?);
@@ -116,12 +116,12 @@ impl Fixture {
     }
 
     /// Times encoding and hybrid search together.
-    fn encoded(&self, encoder: &Encoder) -> Times {
+    fn encoded(&self, encoder: &Encoder) -> Result<Times> {
         let mut questions = self.questions.iter().cycle();
-        Times::measure(self.times, || {
-            let (text, _) = questions.next()?;
-            let vector = encoder.encode(text);
-            Some(self.index.search(text, Some(&vector), CANDIDATES))
+        Times::try_measure(self.times, || {
+            let (text, _) = questions.next().context("no questions")?;
+            let vector = encoder.encode(text)?;
+            Ok(self.index.search(text, Some(&vector), CANDIDATES))
         })
     }
 

@@ -241,14 +241,16 @@ impl Embedder {
         if missing.is_empty() {
             return Ok(());
         }
-        let result = encoder.encode(&missing).and_then(|vectors| {
-            if vectors.len() != missing.len() {
-                return Err(EncodeError::Answer("the wrong number of vectors"));
-            }
-            let vectors: Vec<Quantized> = vectors.iter().map(Embedding::quantised).collect();
-            self.cache_vectors(&missing, &vectors);
-            Ok(())
-        });
+        let result = self
+            .record_outcome(encoder.encode(&missing))
+            .and_then(|vectors| {
+                if vectors.len() != missing.len() {
+                    return Err(EncodeError::Answer("the wrong number of vectors"));
+                }
+                let vectors: Vec<Quantized> = vectors.iter().map(Embedding::quantised).collect();
+                self.cache_vectors(&missing, &vectors);
+                Ok(())
+            });
         MutexGuard::unlock_fair(cpu_lock);
         result
     }

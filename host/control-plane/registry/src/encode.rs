@@ -1,6 +1,7 @@
 //! The interface of local and remote text encoders, and their errors.
 
 use kgents_encoder::{Embedding, Encoder, Whitening};
+use kgents_types::error_chain;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ pub trait Encode: Send + Sync {
     /// and never changes afterwards.
     fn name(&self) -> Option<&str>;
 
-    /// Returns one vector per text, in order. Only a remote encoder can fail.
+    /// Returns one vector per text, in order.
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError>;
 
     /// Embeds a query, with token vectors if the encoder has them.
@@ -92,6 +93,9 @@ pub enum EncodeError {
     /// The key file is unusable. The message never includes its content.
     #[error("the encoder's key: {0}")]
     Key(String),
+    /// The installed model's file cannot be read any more.
+    #[error("{0}")]
+    Model(String),
 }
 
 impl EncodeError {
@@ -107,6 +111,7 @@ impl EncodeError {
             Self::TooLarge(_) => "encoder-answer-too-large",
             Self::Dimensions { .. } => "encoder-dimensions",
             Self::Key(_) => "encoder-key",
+            Self::Model(_) => "encoder-model",
         }
     }
 
@@ -122,6 +127,7 @@ impl EncodeError {
                 "the encoder's response is invalid"
             }
             Self::Key(_) => "the encoder's key could not be read",
+            Self::Model(_) => "the encoder's model could not be read",
         }
     }
 
@@ -134,18 +140,24 @@ impl EncodeError {
     }
 }
 
-/// The mesh's own model; it computes in this process and never fails.
+impl From<kgents_encoder::Error> for EncodeError {
+    fn from(error: kgents_encoder::Error) -> Self {
+        Self::Model(error_chain(&error))
+    }
+}
+
+/// The mesh's own model, which computes in this process.
 impl Encode for Encoder {
     fn name(&self) -> Option<&str> {
         Some(self.pinned().name)
     }
 
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
-        Ok(self.encode_all(texts))
+        Ok(self.encode_all(texts)?)
     }
 
     fn encode_question(&self, text: &str) -> Result<Vec<Embedding>, EncodeError> {
-        Ok(vec![Encoder::encode_question(self, text)])
+        Ok(vec![Encoder::encode_question(self, text)?])
     }
 
     fn whitening(&self) -> Option<Arc<Whitening>> {

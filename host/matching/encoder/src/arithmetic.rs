@@ -9,7 +9,9 @@ use crate::DIMENSIONS;
 use crate::model::Norm;
 
 /// Partial sums of a long sum; wide enough for two AVX2 registers to overlap.
-const LANES: usize = 16;
+pub(crate) const LANES: usize = 16;
+
+const LANE_NUMBERS: [u32; LANES] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15];
 
 /// Adding and subtracting this rounds a float below 2²² to the nearest integer, ties to even.
 /// The intermediate sum holds that integer in its low bits.
@@ -48,17 +50,16 @@ pub(crate) fn dot(left: &[f32; DIMENSIONS], right: &[f32; DIMENSIONS]) -> f32 {
     sum(&products, |product| product)
 }
 
-/// Returns the maximum of `values`, or `f32::MIN` if empty.
+/// Returns the largest of the lanes, comparing them pairwise.
 #[inline(always)]
-fn max(values: &[f32]) -> f32 {
-    let (blocks, rest) = values.as_chunks::<LANES>();
-    let mut lanes = [f32::MIN; LANES];
-    for block in blocks {
-        for (lane, value) in lanes.iter_mut().zip(block) {
-            *lane = larger(*lane, *value);
+fn max(mut lanes: [f32; LANES]) -> f32 {
+    for half in [8, 4, 2, 1] {
+        let (low, high) = lanes.split_at_mut(half);
+        for (low, high) in low.iter_mut().zip(high) {
+            *low = larger(*low, *high);
         }
     }
-    lanes.iter().chain(rest).copied().fold(f32::MIN, larger)
+    lanes[0]
 }
 
 /// eˣ to 2 units in the last place, for x up to 88; anything below -87 counts as -87.
@@ -94,10 +95,10 @@ pub(crate) fn gelu(x: f32) -> f32 {
     0.5 * x * (1.0 + erf.copysign(x))
 }
 
-/// Multiplies each value by its factor and quantises it to 13 bits and a sign. Packs two values
-/// per `i32`, the first in the low half. Returns the step size. Lengths are multiples of 16.
+/// Multiplies each value by its factor and quantises it to 13 bits and a sign. Returns
+/// the step size. Lengths are multiples of 16.
 #[inline(always)]
-pub(crate) fn quantise(row: &[f32], factors: &[f32], pairs: &mut [i32]) -> f32 {
+pub(crate) fn quantise(row: &[f32], factors: &[f32], steps: &mut [i16]) -> f32 {
     let (blocks, _) = row.as_chunks::<LANES>();
     let (factors, _) = factors.as_chunks::<LANES>();
     let mut lanes = [0.0f32; LANES];
@@ -106,20 +107,15 @@ pub(crate) fn quantise(row: &[f32], factors: &[f32], pairs: &mut [i32]) -> f32 {
             *lane = larger(*lane, (value * factor).abs());
         }
     }
-    let largest = lanes.into_iter().fold(0.0, larger);
+    let largest = max(lanes);
     let inverse = if largest > 0.0 {
         ACTIVATION_MAX / largest
     } else {
         0.0
     };
-    let steps = |value: f32, factor: f32| (value * factor * inverse + ROUND).to_bits();
-    let (pairs, _) = pairs.as_chunks_mut::<{ LANES / 2 }>();
-    for (pairs, (block, factors)) in pairs.iter_mut().zip(blocks.iter().zip(factors)) {
-        let (values, _) = block.as_chunks::<2>();
-        let (factors, _) = factors.as_chunks::<2>();
-        for (pair, ([a, b], [of_a, of_b])) in pairs.iter_mut().zip(values.iter().zip(factors)) {
-            *pair = ((steps(*a, *of_a) & 0xffff) | (steps(*b, *of_b) << 16)).cast_signed();
-        }
+    let values = blocks.as_flattened().iter().zip(factors.as_flattened());
+    for (steps, (value, factor)) in steps.iter_mut().zip(values) {
+        *steps = (value * factor * inverse + ROUND).to_bits() as i16;
     }
     largest / ACTIVATION_MAX
 }
@@ -154,16 +150,30 @@ pub(crate) fn normalise(row: &mut [f32; DIMENSIONS], norm: &Norm) {
     }
 }
 
-/// Turns scores into probabilities that sum to 1.
+/// Turns the first `count` scores into probabilities that sum to 1, and the rest into zeros.
 #[inline(always)]
-pub(crate) fn softmax(scores: &mut [f32]) {
-    let largest = max(scores);
-    for score in scores.iter_mut() {
-        *score = exp(*score - largest);
+pub(crate) fn softmax(blocks: &mut [[f32; LANES]], count: usize) {
+    let mut lanes = [f32::MIN; LANES];
+    for (block, start) in blocks.iter().zip((0..).step_by(LANES)) {
+        let used = count.saturating_sub(start) as u32;
+        for ((lane, score), at) in lanes.iter_mut().zip(block).zip(LANE_NUMBERS) {
+            *lane = larger(*lane, if at < used { *score } else { f32::MIN });
+        }
     }
-    let inverse = 1.0 / sum(scores, |score| score);
-    for score in scores.iter_mut() {
-        *score *= inverse;
+    let largest = max(lanes);
+    for (block, start) in blocks.iter_mut().zip((0..).step_by(LANES)) {
+        let used = count.saturating_sub(start) as u32;
+        for (score, at) in block.iter_mut().zip(LANE_NUMBERS) {
+            let power = exp(*score - largest);
+            *score = if at < used { power } else { 0.0 };
+        }
+    }
+    // Adding the zeros changes no bit of the sum.
+    let inverse = 1.0 / sum(blocks.as_flattened(), |score| score);
+    for block in blocks {
+        for score in block {
+            *score *= inverse;
+        }
     }
 }
 
@@ -203,9 +213,8 @@ mod tests {
             row in prop::collection::vec(-1e3f32..1e3, 64),
             factors in prop::collection::vec(0.01f32..10.0, 64),
         ) {
-            let mut pairs = [0; 32];
-            let step = quantise(&row, &factors, &mut pairs);
-            let steps = pairs.iter().flat_map(|pair| [*pair as i16, (*pair >> 16) as i16]);
+            let mut steps = [0; 64];
+            let step = quantise(&row, &factors, &mut steps);
             for ((value, factor), steps) in row.iter().zip(&factors).zip(steps) {
                 prop_assert!(steps.abs() <= 8191);
                 let wanted = f64::from(value * factor);
@@ -217,7 +226,10 @@ mod tests {
         fn softmax_is_positive_and_sums_to_one(
             mut scores in prop::collection::vec(-50.0f32..50.0, 1..70),
         ) {
-            softmax(&mut scores);
+            let count = scores.len();
+            scores.resize(count.next_multiple_of(LANES), 1e9);
+            softmax(scores.as_chunks_mut().0, count);
+            prop_assert!(scores.drain(count..).all(|share| share == 0.0));
             prop_assert!(scores.iter().all(|share| *share > 0.0));
             check_close(scores.iter().sum(), 1.0, 1e-5);
         }
@@ -257,12 +269,12 @@ mod tests {
 
     #[test]
     fn rows_of_zeros_stay_finite() {
-        let mut pairs = [7; DIMENSIONS / 2];
+        let mut steps = [7; DIMENSIONS];
         assert_eq!(
-            quantise(&[0.0; DIMENSIONS], &[1.0; DIMENSIONS], &mut pairs),
+            quantise(&[0.0; DIMENSIONS], &[1.0; DIMENSIONS], &mut steps),
             0.0
         );
-        assert_eq!(pairs, [0; DIMENSIONS / 2]);
+        assert_eq!(steps, [0; DIMENSIONS]);
         let mut row = [0.0; DIMENSIONS];
         to_unit(&mut row);
         assert_eq!(row, [0.0; DIMENSIONS]);

@@ -2,12 +2,10 @@
 
 use std::ffi::OsStr;
 use std::io::Read;
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use rayon::{ThreadPool, ThreadPoolBuilder};
-
+use crate::batcher::Batcher;
 use crate::error::Error;
 use crate::forward::Scratch;
 use crate::kernel::Kernel;
@@ -16,14 +14,15 @@ use crate::pack::check_digest;
 use crate::pinned::{ENGLISH, MULTILINGUAL, Pinned};
 use crate::tokenizer::Tokenizer;
 use crate::vector::Embedding;
+use crate::words::{Source, Word};
 
 /// Maximum tokens per batch. Enough to amortize reading the weights; more would only push
 /// activations out of the CPU caches.
 const PASS_ROWS_MAX: usize = 128;
 
-/// Lengths, in tokens, of the single texts that are parallelized: those of a typical query. Shorter
-/// ones finish before another thread wakes up. Longer ones should leave the other CPUs to queries.
-const PARALLEL_ROWS: RangeInclusive<usize> = 6..=64;
+/// The longest question that is batched, in tokens. A longer one gains nothing from sharing the
+/// weights, and would delay the short ones behind it in the queue.
+const BATCHED_TOKENS_MAX: usize = 64;
 
 /// Maximum token vectors kept per question: about 95 English words, 50 KB.
 const QUESTION_TOKENS_MAX: usize = 128;
@@ -31,19 +30,19 @@ const QUESTION_TOKENS_MAX: usize = 128;
 /// Read limit for a model file, twice the multilingual model's.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// A sentence encoder, shared by all threads. Each call takes a scratch buffer of at most 5 MB
-/// from a pool.
+/// A sentence encoder, shared by all threads. Each pass takes a scratch buffer of at most 5 MB.
 #[derive(Debug)]
 pub struct Encoder {
     model: Model,
     kernel: Kernel,
+    processors: usize,
+    /// Idle scratch buffers, at most one per processor.
     scratches: Mutex<Vec<Scratch>>,
-    /// Worker threads for queries, one per CPU; `None` on a single CPU.
-    workers: Option<ThreadPool>,
+    questions: Batcher<Vec<Word>, Embedding>,
 }
 
 impl Encoder {
-    /// Loads one of the pinned models from a packed file.
+    /// Loads one of the pinned models from a packed file, which stays open.
     ///
     /// # Errors
     /// [`Error::Unreadable`] when there is no such file, [`Error::NotPinned`] when it is intact
@@ -54,11 +53,12 @@ impl Encoder {
             source,
         };
         let file = std::fs::File::open(path).map_err(unreadable)?;
-        let mut bytes = Vec::new();
-        file.take(FILE_BYTES_MAX)
-            .read_to_end(&mut bytes)
-            .map_err(unreadable)?;
-        let encoder = Encoder::from_bytes(&bytes)?;
+        let length = file.metadata().map_err(unreadable)?.len();
+        let mut bytes = Vec::with_capacity(length.min(FILE_BYTES_MAX) as usize);
+        let read = (&file).take(FILE_BYTES_MAX).read_to_end(&mut bytes);
+        read.map_err(unreadable)?;
+        let path = path.to_owned();
+        let encoder = Encoder::new(Model::parse(&bytes, Source::File { file, path })?);
         check_digest("the packed model", &bytes, encoder.pinned().packed_sha256)?;
         Ok(encoder)
     }
@@ -69,12 +69,18 @@ impl Encoder {
     /// [`Error::NotAModel`], [`Error::Version`], [`Error::Truncated`], [`Error::Corrupt`],
     /// [`Error::Dimension`] or [`Error::Vocabulary`] if the bytes are not a valid model.
     pub fn from_bytes(bytes: &[u8]) -> Result<Encoder, Error> {
-        Ok(Encoder {
-            model: Model::parse(bytes)?,
+        Model::parse(bytes, Source::Memory(bytes.into())).map(Encoder::new)
+    }
+
+    fn new(model: Model) -> Encoder {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        Encoder {
+            model,
             kernel: Kernel::best(),
+            processors,
             scratches: Mutex::default(),
-            workers: workers(),
-        })
+            questions: Batcher::new(processors, PASS_ROWS_MAX),
+        }
     }
 
     /// The published model with this kind of tokenizer. [`Encoder::open`] loads no other.
@@ -107,68 +113,75 @@ impl Encoder {
     }
 
     /// Embeds `text`, which may be empty and is truncated to 256 tokens (about 190 English words), or 128 if multilingual.
-    /// Blocks for milliseconds and may use a second idle CPU, so do not call it on an async thread.
-    #[must_use]
-    pub fn encode(&self, text: &str) -> Embedding {
-        let mut scratch = self.borrow_scratch();
-        let mut vectors = self.pass(&[self.tokens(text)], &mut scratch);
-        self.return_scratch(scratch);
-        // One text in, one vector out; an empty result cannot happen.
-        vectors
-            .pop()
-            .unwrap_or_else(|| Embedding::from_unit([0.0; crate::DIMENSIONS]))
+    /// Blocks for milliseconds, so do not call it on an async thread.
+    ///
+    /// # Errors
+    /// [`Error::Changed`] if the model's file was overwritten.
+    pub fn encode(&self, text: &str) -> Result<Embedding, Error> {
+        Ok(or_zeros(self.encode_all(&[text])?.pop()))
     }
 
     /// The same as [`Encoder::encode`], with the vectors of the first 128 tokens from the same
-    /// forward pass.
-    #[must_use]
-    pub fn encode_question(&self, text: &str) -> Embedding {
-        let mut scratch = self.borrow_scratch();
-        let vector = self.pass(&[self.tokens(text)], &mut scratch).pop();
-        let rows = scratch.tokens().iter().take(QUESTION_TOKENS_MAX);
-        let tokens = rows.filter_map(|row| Some(Embedding::normalised(row).ok()?.quantised()));
-        let tokens = tokens.collect();
-        self.return_scratch(scratch);
-        vector
-            .unwrap_or_else(|| Embedding::from_unit([0.0; crate::DIMENSIONS]))
-            .with_tokens(tokens)
+    /// forward pass. While all processors are busy with questions, those that wait share a pass.
+    ///
+    /// # Errors
+    /// As [`Encoder::encode`].
+    pub fn encode_question(&self, text: &str) -> Result<Embedding, Error> {
+        let words = self.words(text)?;
+        let tokens = words.len();
+        let vector = if tokens <= BATCHED_TOKENS_MAX {
+            let pass = |texts: &[Vec<Word>]| self.pass_with_tokens(texts);
+            self.questions.run(words, tokens, pass)
+        } else {
+            self.pass_with_tokens(&[words]).pop()
+        };
+        Ok(or_zeros(vector))
     }
 
-    /// Embeds `texts` in order, with identical results and less CPU than one at a time. Several
-    /// texts use only the calling thread.
-    #[must_use]
-    pub fn encode_all(&self, texts: &[&str]) -> Vec<Embedding> {
-        if let [text] = texts {
-            return vec![self.encode(text)];
-        }
+    /// Embeds `texts` in order, with identical results and less CPU than one at a time.
+    ///
+    /// # Errors
+    /// As [`Encoder::encode`].
+    pub fn encode_all(&self, texts: &[&str]) -> Result<Vec<Embedding>, Error> {
         let mut scratch = self.borrow_scratch();
         let mut vectors = Vec::with_capacity(texts.len());
-        let mut pass: Vec<Vec<u32>> = Vec::new();
+        let mut pass: Vec<Vec<Word>> = Vec::new();
         let mut rows = 0;
         for text in texts {
-            let ids = self.tokens(text);
-            if rows + ids.len() > PASS_ROWS_MAX && !pass.is_empty() {
+            let words = self.words(text)?;
+            if rows + words.len() > PASS_ROWS_MAX && !pass.is_empty() {
                 vectors.extend(self.model.forward(self.kernel, &pass, &mut scratch));
                 pass.clear();
                 rows = 0;
             }
-            rows += ids.len();
-            pass.push(ids);
+            rows += words.len();
+            pass.push(words);
         }
         if !pass.is_empty() {
             vectors.extend(self.model.forward(self.kernel, &pass, &mut scratch));
         }
         self.return_scratch(scratch);
-        vectors
+        Ok(vectors)
     }
 
-    fn pass(&self, texts: &[Vec<u32>], scratch: &mut Scratch) -> Vec<Embedding> {
-        let rows: usize = texts.iter().map(Vec::len).sum();
-        let workers = self.workers.as_ref();
-        match workers.filter(|_| PARALLEL_ROWS.contains(&rows)) {
-            Some(workers) => workers.install(|| self.model.forward(self.kernel, texts, scratch)),
-            None => self.model.forward(self.kernel, texts, scratch),
-        }
+    fn words(&self, text: &str) -> Result<Vec<Word>, Error> {
+        self.model.words.read(&self.tokens(text))
+    }
+
+    /// Embeds `texts` in one pass, each with the vectors of its tokens.
+    fn pass_with_tokens(&self, texts: &[Vec<Word>]) -> Vec<Embedding> {
+        let mut scratch = self.borrow_scratch();
+        let vectors = self.model.forward(self.kernel, texts, &mut scratch);
+        let mut rows = scratch.tokens();
+        let with_tokens = |(vector, words): (Embedding, &Vec<Word>)| {
+            let own = rows.split_off(..words.len()).unwrap_or_default();
+            let own = own.iter().take(QUESTION_TOKENS_MAX);
+            let tokens = own.filter_map(|row| Some(Embedding::normalised(row).ok()?.quantised()));
+            vector.with_tokens(tokens.collect())
+        };
+        let vectors = vectors.into_iter().zip(texts).map(with_tokens).collect();
+        self.return_scratch(scratch);
+        vectors
     }
 
     fn borrow_scratch(&self) -> Scratch {
@@ -185,17 +198,15 @@ impl Encoder {
             .scratches
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        pool.push(scratch);
+        if pool.len() < self.processors {
+            pool.push(scratch);
+        }
     }
 }
 
-/// Builds a dedicated thread pool, so that queries never queue behind other parallel work.
-fn workers() -> Option<ThreadPool> {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let pool = ThreadPoolBuilder::new().num_threads(processors);
-    let pool = pool.thread_name(|number| format!("encoder-{number}"));
-    // Without the pool, queries are only slower.
-    pool.build().ok().filter(|_| processors > 1)
+/// Unwraps the vector of a single text. A pass returns one for each text, so the zeros are never used.
+fn or_zeros(vector: Option<Embedding>) -> Embedding {
+    vector.unwrap_or_else(|| Embedding::from_unit([0.0; crate::DIMENSIONS]))
 }
 
 /// Returns the English model's path, `kgents/models/all-minilm-l6-v2.kgmodel` in the user's cache

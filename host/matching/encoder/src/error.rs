@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// A model cannot be packed or loaded.
+/// A model cannot be packed, loaded or used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The packed file cannot be read from disk.
@@ -11,6 +11,15 @@ pub enum Error {
         /// Path of the model file.
         path: PathBuf,
         /// The I/O error.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The packed file no longer has the content that was loaded.
+    #[error("model `{}` was overwritten or became unreadable while in use; run `kgents encoder install` and restart", path.display())]
+    Changed {
+        /// Path of the model file.
+        path: PathBuf,
+        /// The I/O error, or the checksum mismatch.
         #[source]
         source: std::io::Error,
     },
@@ -101,6 +110,7 @@ impl Error {
     pub fn code(&self) -> &'static str {
         match self {
             Error::Unreadable { .. } => "model-unreadable",
+            Error::Changed { .. } => "model-changed",
             Error::NotAModel => "model-unknown-format",
             Error::Version { .. } => "model-version",
             Error::Truncated { .. } => "model-truncated",

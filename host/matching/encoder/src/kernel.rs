@@ -1,6 +1,6 @@
 //! The SIMD kernels of the forward pass and of vector scans, selected for the CPU at run time.
 //!
-//! `unsafe` is here and in `scans` below it, nowhere else. All paths give the same bits: products
+//! `unsafe` is here and in the modules below it, nowhere else. All paths give the same bits: products
 //! are of integers, whose sums do not depend on their order, and float code is never fused or
 //! reordered by the compiler, however wide its vectors are.
 
@@ -13,6 +13,10 @@ use std::arch::x86_64::{
 };
 
 #[cfg(target_arch = "x86_64")]
+mod avx512;
+#[cfg(target_arch = "aarch64")]
+mod neon;
+#[cfg(target_arch = "x86_64")]
 mod scans;
 
 use crate::model::PANEL;
@@ -24,6 +28,9 @@ use scans::{bounds_avx2, scan_above_avx2, scan_avx2};
 /// Bytes of a panel for one pair of inputs: two weights of each output.
 const PAIR_BYTES: usize = 2 * PANEL;
 
+/// Two neighbouring activations of a row.
+pub(crate) type Pair = [i16; 2];
+
 /// An instruction set that this CPU supports. The unsafe calls below rely on a `Kernel` being
 /// constructed only after feature detection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,11 +38,26 @@ pub struct Kernel(Instructions);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Instructions {
+    /// AVX-512 with VNNI. Scans are limited by memory, so they use AVX2.
+    #[cfg(target_arch = "x86_64")]
+    Avx512,
     #[cfg(target_arch = "x86_64")]
     Avx2,
     #[cfg(target_arch = "x86_64")]
     Sse2,
+    #[cfg(target_arch = "aarch64")]
+    Neon,
     Portable,
+}
+
+/// Rows of activations to multiply with two neighbouring panels of weights.
+pub(crate) struct Panels<'a> {
+    /// The rows, one after the other.
+    pub(crate) activations: &'a [Pair],
+    /// The second panel is empty if the first is a layer's last.
+    pub(crate) weights: [&'a [u8]; 2],
+    /// Receive each panel's 16 outputs for each row. Those of an empty panel are unspecified.
+    pub(crate) sums: [&'a mut [[i32; PANEL]]; 2],
 }
 
 impl Kernel {
@@ -48,11 +70,22 @@ impl Kernel {
         let mut kernels = Vec::new();
         #[cfg(target_arch = "x86_64")]
         {
-            if std::arch::is_x86_feature_detected!("avx2") {
+            let has_avx2 = is_x86_feature_detected!("avx2");
+            if has_avx2
+                && is_x86_feature_detected!("avx512f")
+                && is_x86_feature_detected!("avx512bw")
+                && is_x86_feature_detected!("avx512vl")
+                && is_x86_feature_detected!("avx512vnni")
+            {
+                kernels.push(Kernel(Instructions::Avx512));
+            }
+            if has_avx2 {
                 kernels.push(Kernel(Instructions::Avx2));
             }
             kernels.push(Kernel(Instructions::Sse2));
         }
+        #[cfg(target_arch = "aarch64")]
+        kernels.push(Kernel(Instructions::Neon));
         kernels.push(Kernel::PORTABLE);
         kernels
     }
@@ -66,14 +99,18 @@ impl Kernel {
             .unwrap_or(Kernel::PORTABLE)
     }
 
-    /// `avx2`, `sse2` or `portable`.
+    /// `avx512`, `avx2`, `sse2`, `neon` or `portable`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
+            Instructions::Avx512 => "avx512",
+            #[cfg(target_arch = "x86_64")]
             Instructions::Avx2 => "avx2",
             #[cfg(target_arch = "x86_64")]
             Instructions::Sse2 => "sse2",
+            #[cfg(target_arch = "aarch64")]
+            Instructions::Neon => "neon",
             Instructions::Portable => "portable",
         }
     }
@@ -81,6 +118,9 @@ impl Kernel {
     /// Does `work` as compiled for this kernel's instructions.
     pub(crate) fn run<W: Work>(self, work: W) -> W::Output {
         match self.0 {
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: a `Kernel` of AVX-512 is only made where these features were detected.
+            Instructions::Avx512 => unsafe { with_avx512(work) },
             #[cfg(target_arch = "x86_64")]
             // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
             Instructions::Avx2 => unsafe { with_avx2(work) },
@@ -92,8 +132,8 @@ impl Kernel {
     pub(crate) fn scan(self, scan: Scan<'_>) {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
-            // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
-            Instructions::Avx2 => unsafe { scan_avx2(scan) },
+            // SAFETY: either `Kernel` is only made where AVX2 was detected.
+            Instructions::Avx512 | Instructions::Avx2 => unsafe { scan_avx2(scan) },
             _ => scan.compute(),
         }
     }
@@ -102,8 +142,10 @@ impl Kernel {
     pub(crate) fn scan_above(self, threshold: f32, scan: Scan<'_>) {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
-            // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
-            Instructions::Avx2 => unsafe { scan_above_avx2(threshold, scan) },
+            // SAFETY: either `Kernel` is only made where AVX2 was detected.
+            Instructions::Avx512 | Instructions::Avx2 => unsafe {
+                scan_above_avx2(threshold, scan)
+            },
             _ => scan.compute_above(threshold),
         }
     }
@@ -112,26 +154,31 @@ impl Kernel {
     pub(crate) fn bounds(self, bounds: Bounds<'_>) {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
-            // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
-            Instructions::Avx2 => unsafe { bounds_avx2(bounds) },
+            // SAFETY: either `Kernel` is only made where AVX2 was detected.
+            Instructions::Avx512 | Instructions::Avx2 => unsafe { bounds_avx2(bounds) },
             _ => bounds.compute(),
         }
     }
 
-    /// Multiplies rows of activations with one panel of weights.
-    ///
-    /// `activations` holds a row of packed pairs (first input in the low 16 bits, second in the
-    /// high ones) for each of `sums`, which receive the panel's 16 outputs. Sums wrap, but cannot
-    /// overflow within the limits that loading a model checks.
-    pub(crate) fn panel(self, activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
-        match self.0 {
+    /// Multiplies rows of activations with two panels of weights. Sums wrap, but cannot overflow
+    /// within the limits that loading a model checks.
+    pub(crate) fn multiply(self, panels: Panels<'_>) {
+        let panel: unsafe fn(&[Pair], &[u8], &mut [[i32; PANEL]]) = match self.0 {
             #[cfg(target_arch = "x86_64")]
-            // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
-            Instructions::Avx2 => unsafe { panel_avx2(activations, panel, sums) },
+            // SAFETY: a `Kernel` of AVX-512 is only made where these features were detected.
+            Instructions::Avx512 => return unsafe { avx512::multiply(panels) },
             #[cfg(target_arch = "x86_64")]
-            // SAFETY: every x86-64 processor has SSE2.
-            Instructions::Sse2 => unsafe { panel_sse2(activations, panel, sums) },
-            Instructions::Portable => panel_portable(activations, panel, sums),
+            Instructions::Avx2 => panel_avx2,
+            #[cfg(target_arch = "x86_64")]
+            Instructions::Sse2 => panel_sse2,
+            #[cfg(target_arch = "aarch64")]
+            Instructions::Neon => neon::panel,
+            Instructions::Portable => panel_portable,
+        };
+        for (weights, sums) in panels.weights.into_iter().zip(panels.sums) {
+            // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected. SSE2 and NEON are
+            // part of their architectures.
+            unsafe { panel(panels.activations, weights, sums) };
         }
     }
 }
@@ -151,10 +198,24 @@ fn with_avx2<W: Work>(work: W) -> W::Output {
     work.compute()
 }
 
-/// Returns the tile height that splits `rows` into the fewest, most even tiles.
 #[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+fn with_avx512<W: Work>(work: W) -> W::Output {
+    work.compute()
+}
+
+/// Returns the tile height that splits `rows` into the fewest, most even tiles.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 fn tile_rows(rows: usize, tile_max: usize) -> usize {
     rows.div_ceil(rows.div_ceil(tile_max).max(1)).max(1)
+}
+
+/// A pair as one 32-bit lane of a register.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+#[inline(always)]
+fn packed(pair: Pair) -> i32 {
+    // SAFETY: both types have 4 bytes, and every bit pattern is valid.
+    unsafe { std::mem::transmute(pair) }
 }
 
 /// Rows per tile in the portable kernel. Weights are deinterleaved once per tile.
@@ -165,7 +226,7 @@ const PORTABLE_ROWS: usize = 4;
 ///
 /// LLVM 22 miscompiles some similar forms at -O3 (the two inputs repeated 16 times as the left
 /// operand), so run the kernel tests in release mode after any change.
-fn panel_portable(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
+fn panel_portable(activations: &[Pair], panel: &[u8], sums: &mut [[i32; PANEL]]) {
     let (panel, _) = panel.as_chunks::<PAIR_BYTES>();
     let pairs = panel.len().max(1);
     let tiles = activations.chunks(pairs * PORTABLE_ROWS);
@@ -174,8 +235,7 @@ fn panel_portable(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) 
         for (at, weights) in panel.iter().enumerate() {
             let (firsts, seconds) = deinterleave(weights);
             for (totals, both) in totals.iter_mut().zip(rows.iter().skip(at).step_by(pairs)) {
-                let first = *both as i16;
-                let second = (*both >> 16) as i16;
+                let [first, second] = *both;
                 for (total, (left, right)) in totals.iter_mut().zip(firsts.iter().zip(&seconds)) {
                     let left = i32::from(first) * i32::from(*left);
                     let right = i32::from(second) * i32::from(*right);
@@ -204,7 +264,7 @@ fn deinterleave(weights: &[u8; PAIR_BYTES]) -> ([i16; PANEL], [i16; PANEL]) {
 
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
-fn panel_avx2(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
+fn panel_avx2(activations: &[Pair], panel: &[u8], sums: &mut [[i32; PANEL]]) {
     let pairs = panel.len() / PAIR_BYTES;
     let rows = tile_rows(sums.len(), 6);
     let tiles = activations.chunks((pairs * rows).max(1));
@@ -223,7 +283,7 @@ fn panel_avx2(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
 /// One panel times `ROWS` rows, whose sums stay in registers.
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
-fn tile_avx2<const ROWS: usize>(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
+fn tile_avx2<const ROWS: usize>(activations: &[Pair], panel: &[u8], sums: &mut [[i32; PANEL]]) {
     let pairs = (panel.len() / PAIR_BYTES).min(activations.len() / ROWS);
     let mut totals = [[_mm256_setzero_si256(); 2]; ROWS];
     // Prefetch the next panel: the weights exceed the nearest caches, and the hardware prefetcher
@@ -244,7 +304,7 @@ fn tile_avx2<const ROWS: usize>(activations: &[i32], panel: &[u8], sums: &mut [[
             // SAFETY: row < ROWS and pair < pairs ≤ activations.len() / ROWS, so
             // row × pairs + pair < activations.len().
             let both = unsafe { *activations.get_unchecked(row * pairs + pair) };
-            let both = _mm256_set1_epi32(both);
+            let both = _mm256_set1_epi32(packed(both));
             *left = _mm256_add_epi32(*left, _mm256_madd_epi16(both, low));
             *right = _mm256_add_epi32(*right, _mm256_madd_epi16(both, high));
         }
@@ -261,7 +321,7 @@ fn tile_avx2<const ROWS: usize>(activations: &[i32], panel: &[u8], sums: &mut [[
 
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "sse2")]
-fn panel_sse2(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
+fn panel_sse2(activations: &[Pair], panel: &[u8], sums: &mut [[i32; PANEL]]) {
     let pairs = panel.len() / PAIR_BYTES;
     let rows = tile_rows(sums.len(), 4);
     let tiles = activations.chunks((pairs * rows).max(1));
@@ -282,7 +342,7 @@ fn panel_sse2(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "sse2")]
 fn half_tile_sse2<const ROWS: usize>(
-    activations: &[i32],
+    activations: &[Pair],
     panel: &[u8],
     half: usize,
     sums: &mut [[i32; PANEL]],
@@ -304,7 +364,7 @@ fn half_tile_sse2<const ROWS: usize>(
             // SAFETY: row < ROWS and pair < pairs ≤ activations.len() / ROWS, so
             // row × pairs + pair < activations.len().
             let both = unsafe { *activations.get_unchecked(row * pairs + pair) };
-            let both = _mm_set1_epi32(both);
+            let both = _mm_set1_epi32(packed(both));
             *left = _mm_add_epi32(*left, _mm_madd_epi16(both, low));
             *right = _mm_add_epi32(*right, _mm_madd_epi16(both, high));
         }
@@ -326,7 +386,7 @@ mod tests {
     use proptest::prelude::*;
 
     /// A naive reference implementation.
-    fn defined(activations: &[i32], panel: &[u8], rows: usize) -> Vec<[i32; PANEL]> {
+    fn defined(activations: &[Pair], panel: &[u8], rows: usize) -> Vec<[i32; PANEL]> {
         let pairs = panel.len() / PAIR_BYTES;
         let weight = |pair: usize, column: usize, side: usize| {
             i32::from(panel[pair * PAIR_BYTES + column * 2 + side] as i8)
@@ -334,8 +394,8 @@ mod tests {
         let sum = |row: usize, column: usize| {
             (0..pairs).fold(0i32, |sum, pair| {
                 let both = activations[row * pairs + pair];
-                let first = i32::from(both as i16) * weight(pair, column, 0);
-                let second = (both >> 16) * weight(pair, column, 1);
+                let first = i32::from(both[0]) * weight(pair, column, 0);
+                let second = i32::from(both[1]) * weight(pair, column, 1);
                 sum.wrapping_add(first).wrapping_add(second)
             })
         };
@@ -344,10 +404,26 @@ mod tests {
             .collect()
     }
 
+    /// Multiplies `rows` rows with two panels.
+    fn multiply(
+        kernel: Kernel,
+        activations: &[Pair],
+        weights: [&[u8]; 2],
+        rows: usize,
+    ) -> [Vec<[i32; PANEL]>; 2] {
+        let mut sums = [vec![[-1; PANEL]; rows], vec![[-1; PANEL]; rows]];
+        kernel.multiply(Panels {
+            activations,
+            weights,
+            sums: sums.each_mut().map(Vec::as_mut_slice),
+        });
+        sums
+    }
+
     proptest! {
         #[test]
         fn every_kernel_multiplies_as_defined(
-            rows in 0usize..20,
+            rows in 0usize..40,
             pairs in 1usize..50,
             seed in any::<u64>(),
         ) {
@@ -359,25 +435,27 @@ mod tests {
                 state
             };
             // Use the full range of both types, so that some sums wrap.
-            let activations: Vec<i32> = (0..rows * pairs).map(|_| next() as i32).collect();
-            let panel: Vec<u8> = (0..pairs * PAIR_BYTES).map(|_| next() as u8).collect();
-            let wanted = defined(&activations, &panel, rows);
+            let activations: Vec<Pair> = (0..rows * pairs).map(|_| [next() as i16, next() as i16]).collect();
+            let weights: Vec<u8> = (0..2 * pairs * PAIR_BYTES).map(|_| next() as u8).collect();
+            let (first, second) = weights.split_at(pairs * PAIR_BYTES);
+            let wanted = [first, second].map(|panel| defined(&activations, panel, rows));
             for kernel in Kernel::available() {
-                let mut sums = vec![[-1; PANEL]; rows];
-                kernel.panel(&activations, &panel, &mut sums);
+                let sums = multiply(kernel, &activations, [first, second], rows);
                 prop_assert_eq!(&sums, &wanted, "{}", kernel.name());
+                let [alone, _] = multiply(kernel, &activations, [first, &[]], rows);
+                prop_assert_eq!(&alone, &wanted[0], "{}", kernel.name());
             }
         }
 
         #[test]
         fn lengths_that_do_not_fit_stay_within_their_slices(
-            activations in prop::collection::vec(any::<i32>(), 0..40),
-            panel in prop::collection::vec(any::<u8>(), 0..200),
+            activations in prop::collection::vec(any::<Pair>(), 0..40),
+            first in prop::collection::vec(any::<u8>(), 0..200),
+            second in prop::collection::vec(any::<u8>(), 0..200),
             rows in 0usize..9,
         ) {
             for kernel in Kernel::available() {
-                let mut sums = vec![[0; PANEL]; rows];
-                kernel.panel(&activations, &panel, &mut sums);
+                multiply(kernel, &activations, [&first, &second], rows);
             }
         }
     }
@@ -385,12 +463,12 @@ mod tests {
     #[test]
     fn the_longest_sums_at_full_magnitude_are_exact() {
         let pairs = 1024;
-        let activations = vec![(8191 << 16) | 8191; pairs];
+        let activations = vec![[8191; 2]; pairs];
         let panel = vec![127u8; pairs * PAIR_BYTES];
         for kernel in Kernel::available() {
-            let mut sums = [[0; PANEL]];
-            kernel.panel(&activations, &panel, &mut sums);
-            assert_eq!(sums, [[2048 * 127 * 8191; PANEL]], "{}", kernel.name());
+            for sums in multiply(kernel, &activations, [&panel, &panel], 1) {
+                assert_eq!(sums, [[2048 * 127 * 8191; PANEL]], "{}", kernel.name());
+            }
         }
     }
 
@@ -408,7 +486,8 @@ mod tests {
         assert_eq!(available.first(), Some(&Kernel::best()));
         assert_eq!(available.last(), Some(&Kernel::PORTABLE));
         let names: Vec<&str> = available.iter().map(|kernel| kernel.name()).collect();
-        let known = ["avx2", "sse2", "portable"];
+        let known = ["avx512", "avx2", "sse2", "neon", "portable"];
         assert!(names.iter().all(|name| known.contains(name)), "{names:?}");
+        assert_eq!(names.contains(&"neon"), cfg!(target_arch = "aarch64"));
     }
 }

@@ -5,9 +5,10 @@
 //! - [`Encoder`]: the entry point;
 //! - `pinned`: the two models;
 //! - `tokenizer` and `wordpiece`: tokenization;
-//! - `forward`, `arithmetic` (floats) and `kernel` (integers, the only `unsafe`): inference;
+//! - `batcher`: grouping concurrent questions;
+//! - `forward`, `attention`, `arithmetic` (floats) and `kernel` (integers, the only `unsafe`): inference;
 //! - `vector`, `sketch` and `query`: storing and scoring vectors;
-//! - `safetensors`, `pack` and `model`: converting the published weights, and loading the
+//! - `safetensors`, `pack`, `model` and `words`: converting the published weights, and loading the
 //!   result;
 //! - `whitening`: preparing vectors for search.
 //!
@@ -22,6 +23,8 @@
 //!   only.
 
 mod arithmetic;
+mod attention;
+mod batcher;
 mod encoder;
 mod error;
 mod forward;
@@ -36,6 +39,7 @@ mod tokenizer;
 mod vector;
 mod whitening;
 mod wordpiece;
+mod words;
 
 pub use encoder::{Encoder, default_path};
 pub use error::Error;

@@ -5,6 +5,7 @@ use sha2::{Digest, Sha256};
 use crate::DIMENSIONS;
 use crate::error::Error;
 use crate::tokenizer::Tokenizer;
+use crate::words::{Source, Words};
 
 /// The magic bytes of a packed model.
 pub(crate) const MAGIC: &[u8; 8] = b"kgmodel\n";
@@ -126,9 +127,7 @@ pub(crate) struct Layer {
 #[derive(Debug)]
 pub(crate) struct Model {
     pub(crate) tokenizer: Tokenizer,
-    pub(crate) word_scales: Box<[f32]>,
-    /// int8 rows, as two's complement bytes; as many as `word_scales`.
-    pub(crate) words: Box<[u8]>,
+    pub(crate) words: Words,
     pub(crate) positions: Box<[f32]>,
     pub(crate) norm: Norm,
     pub(crate) layers: Vec<Layer>,
@@ -136,12 +135,12 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    /// Parses a packed model, verifying its digest first.
+    /// Parses a packed model, verifying its digest first. `source` has the same bytes.
     ///
     /// # Errors
     /// [`Error::NotAModel`], [`Error::Version`], [`Error::Truncated`], [`Error::Corrupt`],
     /// [`Error::Dimension`] or [`Error::Vocabulary`].
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Model, Error> {
+    pub(crate) fn parse(bytes: &[u8], source: Source) -> Result<Model, Error> {
         let mut reader = Reader::open(bytes)?;
         let dimensions = reader.dimensions()?;
         let vocabulary = reader.take(dimensions.vocabulary_bytes, "vocabulary")?;
@@ -149,10 +148,12 @@ impl Model {
             problem: format!("is not UTF-8: {error}"),
         })?;
         let tokenizer = Tokenizer::parse(vocabulary, dimensions.words)?;
+        let scales = reader.floats(dimensions.words, "word scales")?;
+        let table_start = bytes.len() - DIGEST_BYTES - reader.rest.len();
+        let table = reader.take(dimensions.words * DIMENSIONS, "words")?;
         let model = Model {
             tokenizer,
-            word_scales: reader.floats(dimensions.words, "word scales")?,
-            words: reader.take(dimensions.words * DIMENSIONS, "words")?.into(),
+            words: Words::new(source, table_start, &scales, table),
             positions: reader.floats(dimensions.positions * DIMENSIONS, "positions")?,
             norm: reader.norm()?,
             layers: (0..dimensions.layers)

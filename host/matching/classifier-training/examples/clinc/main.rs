@@ -329,7 +329,7 @@ impl Sentences for CachingEncoder {
         if let Some(vector) = known.get(text) {
             return Some(vector.clone());
         }
-        let vector = self.encoder.encode(text).values().to_vec();
+        let vector = self.encoder.encode(text).ok()?.values().to_vec();
         known.insert(text.to_owned(), vector.clone());
         Some(vector)
     }

@@ -22,6 +22,10 @@ fn golden() -> Vec<Golden> {
 
 /// Loads the model, or prints that the test is skipped.
 fn model(test: &str) -> Option<Encoder> {
+    Some(Encoder::open(&model_path(test)?).unwrap())
+}
+
+fn model_path(test: &str) -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name);
     let named = variable("KGENTS_MODEL").map(PathBuf::from);
     let cached = || {
@@ -31,11 +35,11 @@ fn model(test: &str) -> Option<Encoder> {
         );
         path.filter(|path| path.exists())
     };
-    let Some(path) = named.or_else(cached) else {
+    let path = named.or_else(cached);
+    if path.is_none() {
         println!("skipped: {test}: the sentence encoder is not installed (kgents encoder install)");
-        return None;
-    };
-    Some(Encoder::open(&path).unwrap())
+    }
+    path
 }
 
 #[test]
@@ -54,7 +58,7 @@ fn vectors_point_where_the_float_reference_points() {
         return;
     };
     for Golden { text, vector, .. } in golden() {
-        let found = encoder.encode(&text);
+        let found = encoder.encode(&text).unwrap();
         let products = found.values().iter().zip(&vector);
         let cosine: f64 = products
             .map(|(found, wanted)| f64::from(*found) * wanted)
@@ -65,19 +69,26 @@ fn vectors_point_where_the_float_reference_points() {
     }
 }
 
+/// The digest is that of the vectors and token vectors of the release with storage format 5.
 #[test]
-fn every_kernel_gives_the_same_bits() {
-    let Some(mut encoder) = model("every_kernel_gives_the_same_bits") else {
+fn every_kernel_gives_the_bits_of_the_last_release() {
+    let Some(mut encoder) = model("every_kernel_gives_the_bits_of_the_last_release") else {
         return;
     };
-    for Golden { text, .. } in golden() {
-        encoder = encoder.with_kernel(Kernel::PORTABLE);
-        let wanted = encoder.encode(&text).values().map(f32::to_bits);
-        for kernel in Kernel::available() {
-            encoder = encoder.with_kernel(kernel);
-            let found = encoder.encode(&text).values().map(f32::to_bits);
-            assert_eq!(found, wanted, "{} on {text:?}", kernel.name());
+    for kernel in Kernel::available() {
+        encoder = encoder.with_kernel(kernel);
+        let mut digest = 0xcbf2_9ce4_8422_2325u64;
+        for Golden { text, .. } in golden() {
+            for byte in encoder.encode_question(&text).unwrap().to_bytes() {
+                digest = (digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+            }
         }
+        assert_eq!(
+            format!("{digest:016x}"),
+            "2b9e0fa748ba8d19",
+            "{}",
+            kernel.name()
+        );
     }
 }
 
@@ -88,30 +99,61 @@ fn a_batch_gives_the_same_bits_as_one_by_one() {
     };
     let golden = golden();
     let texts: Vec<&str> = golden.iter().map(|golden| golden.text.as_str()).collect();
-    for (text, batched) in texts.iter().zip(encoder.encode_all(&texts)) {
-        assert_eq!(encoder.encode(text), batched, "{text:?}");
+    for (text, batched) in texts.iter().zip(encoder.encode_all(&texts).unwrap()) {
+        assert_eq!(encoder.encode(text).unwrap(), batched, "{text:?}");
     }
 }
 
 #[test]
-fn threads_share_one_encoder() {
-    let Some(encoder) = model("threads_share_one_encoder") else {
+fn concurrent_questions_get_the_same_bits_as_lone_ones() {
+    let Some(encoder) = model("concurrent_questions_get_the_same_bits_as_lone_ones") else {
         return;
     };
-    let golden = golden();
-    let wanted: Vec<_> = golden
-        .iter()
-        .map(|golden| encoder.encode(&golden.text))
-        .collect();
+    let ask = |golden: Golden| (encoder.encode_question(&golden.text).unwrap(), golden.text);
+    let cases: Vec<_> = golden().into_iter().map(ask).collect();
+    // More callers than processors, so that questions wait and share passes.
+    let callers = 4 * std::thread::available_parallelism().unwrap().get();
+    let ask_from = |first: usize| {
+        for (wanted, text) in cases.iter().cycle().skip(first * 5).take(12) {
+            assert_eq!(encoder.encode_question(text).unwrap(), *wanted, "{text:?}");
+        }
+    };
     std::thread::scope(|scope| {
-        for _ in 0..4 {
-            scope.spawn(|| {
-                for (golden, wanted) in golden.iter().zip(&wanted) {
-                    assert_eq!(encoder.encode(&golden.text), *wanted, "{:?}", golden.text);
-                }
-            });
+        for caller in 0..callers {
+            scope.spawn(move || ask_from(caller));
         }
     });
+}
+
+#[test]
+fn a_model_file_that_changes_in_use_gives_an_error_and_never_another_vector() {
+    let test = "a_model_file_that_changes_in_use_gives_an_error_and_never_another_vector";
+    let Some(installed) = model_path(test) else {
+        return;
+    };
+    let bytes = std::fs::read(installed).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("model");
+    std::fs::write(&path, &bytes).unwrap();
+    let encoder = Encoder::open(&path).unwrap();
+    let ask = || encoder.encode_question("where is my order?");
+    let wanted = ask().unwrap();
+
+    for content in [&[][..], &bytes[1..]] {
+        std::fs::write(&path, content).unwrap();
+        let error = ask().unwrap_err();
+        assert_eq!(error.code(), "model-changed");
+        assert!(
+            error.to_string().contains(path.to_str().unwrap()),
+            "{error}"
+        );
+    }
+    std::fs::write(&path, &bytes).unwrap();
+    assert_eq!(ask().unwrap(), wanted);
+
+    std::fs::remove_file(&path).unwrap();
+    std::fs::write(&path, "a new file of the same name").unwrap();
+    assert_eq!(ask().unwrap(), wanted);
 }
 
 /// Detects any change to the vectors, from the arithmetic or a dependency's Unicode tables.
@@ -123,7 +165,7 @@ fn vectors_are_the_bits_they_were() {
     };
     let mut digest = 0xcbf2_9ce4_8422_2325u64;
     for Golden { text, .. } in golden() {
-        for value in encoder.encode(&text).values() {
+        for value in encoder.encode(&text).unwrap().values() {
             digest = (digest ^ u64::from(value.to_bits())).wrapping_mul(0x0100_0000_01b3);
         }
     }
@@ -143,6 +185,7 @@ fn a_question_ranks_its_own_topic_first() {
     ];
     let rows: Vec<_> = encoder
         .encode_all(&cards)
+        .unwrap()
         .iter()
         .map(|v| v.quantised())
         .collect();
@@ -154,7 +197,7 @@ fn a_question_ranks_its_own_topic_first() {
     ];
     let mut out = Vec::new();
     for (question, wanted) in cases {
-        scores(&encoder.encode(question), &rows, &mut out);
+        scores(&encoder.encode(question).unwrap(), &rows, &mut out);
         let best = (0..out.len()).max_by(|a, b| out[*a].total_cmp(&out[*b]));
         assert_eq!(best, Some(wanted), "{question}: {out:?}");
     }
@@ -166,8 +209,8 @@ fn a_question_has_the_same_vector_and_one_for_each_token() {
         return;
     };
     for Golden { text, ids, .. } in golden() {
-        let question = encoder.encode_question(&text);
-        assert_eq!(question.values(), encoder.encode(&text).values());
+        let question = encoder.encode_question(&text).unwrap();
+        assert_eq!(question.values(), encoder.encode(&text).unwrap().values());
         assert_eq!(question.tokens().len(), ids.len().min(128), "{text:?}");
     }
 }

@@ -9,3 +9,4 @@
 
 mod golden;
 mod packed;
+mod third_party;

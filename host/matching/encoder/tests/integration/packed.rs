@@ -101,19 +101,27 @@ fn a_packed_model_encodes_to_unit_vectors_alike_on_every_kernel() {
     ];
     let wanted: Vec<_> = {
         encoder = encoder.with_kernel(Kernel::PORTABLE);
-        texts.iter().map(|text| encoder.encode(text)).collect()
+        texts
+            .iter()
+            .map(|text| encoder.encode(text).unwrap())
+            .collect()
     };
     for kernel in Kernel::available() {
         encoder = encoder.with_kernel(kernel);
         assert_eq!(encoder.kernel(), kernel);
-        assert_eq!(encoder.encode_all(&texts), wanted, "{}", kernel.name());
+        assert_eq!(
+            encoder.encode_all(&texts).unwrap(),
+            wanted,
+            "{}",
+            kernel.name()
+        );
     }
     for vector in &wanted {
         let length: f32 = vector.values().iter().map(|value| value * value).sum();
         assert!((length - 1.0).abs() < 1e-5, "{length}");
     }
     assert!(wanted[0].cosine(&wanted[1]) < 0.999);
-    assert!(encoder.encode_all(&[]).is_empty());
+    assert!(encoder.encode_all(&[]).unwrap().is_empty());
 }
 
 #[test]
@@ -122,8 +130,8 @@ fn a_long_text_is_cut_at_the_models_last_position() {
     let long = "the mesh ".repeat(50);
     assert_eq!(encoder.tokens(&long).len(), POSITIONS);
     assert_eq!(
-        encoder.encode(&long),
-        encoder.encode(&"the mesh ".repeat(5))
+        encoder.encode(&long).unwrap(),
+        encoder.encode(&"the mesh ".repeat(5)).unwrap()
     );
 }
 
@@ -252,7 +260,10 @@ fn a_tensor_of_zeros_packs_and_encodes() {
         bytes.fill(0);
     }
     let encoder = Encoder::from_bytes(&pack(&tensors.file(), VOCABULARY).unwrap()).unwrap();
-    assert_eq!(encoder.encode("the mesh").values(), &[0.0; DIMENSIONS]);
+    assert_eq!(
+        encoder.encode("the mesh").unwrap().values(),
+        &[0.0; DIMENSIONS]
+    );
 }
 
 #[test]
@@ -288,7 +299,7 @@ proptest! {
             content[8 + at] = byte;
         }
         if let Ok(encoder) = Encoder::from_bytes(&sealed(&content)) {
-            prop_assert_eq!(encoder.encode("the mesh").values().len(), DIMENSIONS);
+            prop_assert_eq!(encoder.encode("the mesh").unwrap().values().len(), DIMENSIONS);
         }
     }
 }

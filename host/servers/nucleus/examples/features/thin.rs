@@ -39,7 +39,7 @@ impl Encode for Refitted {
     }
 
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
-        Ok(self.encoder.encode_all(texts))
+        Ok(self.encoder.encode_all(texts)?)
     }
 
     fn whitening(&self) -> Option<Arc<Whitening>> {
@@ -54,21 +54,19 @@ pub fn write(
     questions: &[Labelled],
     lines: &mut impl Write,
 ) -> Result<Whitening, Box<dyn Error>> {
-    let descriptions: BTreeMap<String, Embedding> = catalogue
-        .cards
-        .iter()
-        .filter_map(|(name, card)| Some((name.clone(), encoder.encode(&all_texts(card).next()?))))
-        .collect();
-    let requests: Vec<(&str, &Labelled, Embedding)> = questions
-        .iter()
-        .filter_map(|one| {
-            Some((
-                one.route.as_deref()?,
-                one,
-                encoder.encode_question(query_text(one)),
-            ))
-        })
-        .collect();
+    let mut descriptions: BTreeMap<String, Embedding> = BTreeMap::new();
+    for (name, card) in &catalogue.cards {
+        if let Some(description) = all_texts(card).next() {
+            descriptions.insert(name.clone(), encoder.encode(&description)?);
+        }
+    }
+    let mut requests: Vec<(&str, &Labelled, Embedding)> = Vec::new();
+    for question in questions {
+        if let Some(route) = question.route.as_deref() {
+            let vector = encoder.encode_question(query_text(question))?;
+            requests.push((route, question, vector));
+        }
+    }
     let fit_without = |held_out: &[&str]| {
         let kept = requests
             .iter()
