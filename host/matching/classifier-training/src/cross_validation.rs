@@ -4,6 +4,8 @@
 //! (whose lines count as out of scope). The background lines, scored by the full model, are
 //! further out-of-scope samples.
 
+use std::sync::Arc;
+
 use kgents_classifier::Error;
 use kgents_classifier::Table;
 use kgents_classifier::tables::{Calibration, Features, Logistic, Tables, Vectors};
@@ -165,7 +167,7 @@ pub(crate) fn run(
     split: &Split,
     fold: usize,
     encoded_set: &EncodedSet,
-    table: &Table,
+    table: &Arc<Table>,
     judge: &dyn Judge,
     observations: &mut Observations,
 ) -> Result<(), Error> {

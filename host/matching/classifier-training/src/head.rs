@@ -5,6 +5,8 @@
 //! per row instead of per number. The sums are kept with the head, so that an incremental
 //! update changes established rows no more than the last epoch did.
 
+use std::rc::Rc;
+
 use kgents_classifier::simd::{self, dot, fade};
 use kgents_classifier::tables::LOGIT_SCALE;
 
@@ -21,7 +23,7 @@ pub(crate) struct Head {
 }
 
 /// A line's target routes with weights that sum to 1.0. Usually there is one.
-pub(crate) type Targets = Box<[(usize, f32)]>;
+pub(crate) type Targets = Rc<[(usize, f32)]>;
 
 /// Subtracts the targets from the predicted shares, leaving the error.
 #[inline(always)]

@@ -1,5 +1,8 @@
 //! Trains on a subset of the lines and routes, and builds the router's tables.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use kgents_classifier::Error;
 use kgents_classifier::Table;
 use kgents_classifier::Tuned;
@@ -57,19 +60,24 @@ impl Subset {
         }
     }
 
-    /// Returns a line's target routes, or `None` if its route is not in the subset.
-    fn targets(&self, encoded_set: &EncodedSet, line: usize) -> Option<Targets> {
-        let place = |route: usize| self.place.get(route).copied().flatten();
-        let own = place(encoded_set.training_set.lines.get(line)?.route as usize)?;
-        let Some(shared) = encoded_set.shared.get(&line) else {
-            return Some([(own, 1.0)].into());
-        };
-        let chosen = shared.routes.iter();
-        let chosen = chosen.filter_map(|(route, weight)| Some((place(*route)?, *weight)));
-        let mut targets: Targets = chosen.collect();
-        let all: f32 = targets.iter().map(|(_, weight)| weight).sum();
-        targets.iter_mut().for_each(|(_, weight)| *weight /= all);
-        Some(targets)
+    /// Returns a function that gives a line's target routes, or `None` if its route is not in the
+    /// subset. Lines with one text share theirs: a text on 4,000 cards would otherwise take 256 MB.
+    fn targets(&self, encoded_set: &EncodedSet) -> impl FnMut(usize) -> Option<Targets> {
+        let mut by_text: HashMap<usize, Targets> = HashMap::new();
+        move |line| {
+            let place = |route: usize| self.place.get(route).copied().flatten();
+            let own = place(encoded_set.training_set.lines.get(line)?.route as usize)?;
+            let Some(shared) = encoded_set.shared.get(&line) else {
+                return Some([(own, 1.0)].into());
+            };
+            let targets = by_text.entry(shared.first).or_insert_with(|| {
+                let routes = shared.routes.iter();
+                let chosen = routes.filter_map(|(route, weight)| Some((place(*route)?, *weight)));
+                let all: f32 = chosen.clone().map(|(_, weight)| weight).sum();
+                chosen.map(|(at, weight)| (at, weight / all)).collect()
+            });
+            Some(Targets::clone(targets))
+        }
     }
 
     /// Selects all lines and routes.
@@ -95,7 +103,7 @@ pub(crate) struct Calibrations {
 impl Weights {
     /// Trains on the subset from scratch.
     pub(crate) fn from_scratch(
-        table: &Table,
+        table: &Arc<Table>,
         encoded_set: &EncodedSet,
         subset: &Subset,
         judge: &dyn Judge,
@@ -135,10 +143,11 @@ impl Weights {
         schedule: Schedule,
         judge: &dyn Judge,
     ) -> Result<(), Error> {
+        let mut targets = subset.targets(encoded_set);
         let sample = |at: &usize| {
             Some(Sample {
                 bag: encoded_set.bags.get(*at)?,
-                targets: subset.targets(encoded_set, *at)?,
+                targets: targets(*at)?,
                 weight: weight(*at),
             })
         };
@@ -161,10 +170,11 @@ impl Weights {
         let (Some(head), Some(embedded)) = (self.sentences.as_mut(), &encoded_set.sentences) else {
             return Ok(());
         };
+        let mut targets = subset.targets(encoded_set);
         let sentence = |at: &usize| {
             Some(Sentence {
                 at: *at,
-                targets: subset.targets(encoded_set, *at)?,
+                targets: targets(*at)?,
                 weight: weight(*at),
             })
         };

@@ -3,6 +3,8 @@
 //! For each line: drop a fifth of its rows, sum and normalize the rest, apply the head, and
 //! take a gradient step on the head and the rows.
 
+use std::sync::Arc;
+
 use kgents_classifier::Table;
 use kgents_classifier::Tuned;
 use kgents_classifier::bag::{Bag, PAIR_ROWS};
@@ -24,6 +26,9 @@ const SKIP: f32 = 1e-5;
 /// AdaGrad's epsilon, which keeps the first learning rates finite.
 const EPSILON: f32 = 1e-8;
 
+/// An index beyond all stored rows.
+const UNUSED: u32 = u32::MAX;
+
 /// A training sample.
 #[derive(Clone)]
 pub(crate) struct Sample<'a> {
@@ -43,10 +48,13 @@ pub(crate) struct Schedule {
     pub(crate) seed: u64,
 }
 
-/// The encoder and its head in training.
+/// The encoder and its head in training. Its rows are those of the table, followed by the bigram
+/// rows. It stores only those that a line has used, since all of them would take 10 MB.
 #[derive(Debug, Clone)]
 pub(crate) struct Tuning {
-    /// The table's embedding rows, followed by the bigram rows.
+    table: Arc<Table>,
+    /// Each row's index in `rows` and `sums`; [`UNUSED`] if no line has used it.
+    indices: Vec<u32>,
     rows: Vec<[f32; WORDS_DIMENSIONS]>,
     /// Squared gradients of each row.
     sums: Vec<f32>,
@@ -55,17 +63,24 @@ pub(crate) struct Tuning {
 
 impl Tuning {
     /// Starts from the built-in embeddings and a zeroed head.
-    pub(crate) fn new(table: &Table, routes: usize) -> Tuning {
-        let mut rows = vec![[0.0; WORDS_DIMENSIONS]; table.rows() + PAIR_ROWS];
-        for (row, token) in rows.iter_mut().zip(0u32..) {
-            if let Some((steps, scale)) = table.row(token) {
-                simd::add_steps(row, scale, steps);
-            }
-        }
+    pub(crate) fn new(table: &Arc<Table>, routes: usize) -> Tuning {
         Tuning {
-            sums: vec![0.0; rows.len()],
-            rows,
+            table: Arc::clone(table),
+            indices: vec![UNUSED; table.rows() + PAIR_ROWS],
+            rows: Vec::new(),
+            sums: Vec::new(),
             head: Head::new(routes, WORDS_DIMENSIONS),
+        }
+    }
+
+    /// Stores the rows that these lines are the first to use.
+    fn add_rows(&mut self, lines: &[Sample<'_>]) {
+        for (row, _) in lines.iter().flat_map(|line| line.bag.rows()) {
+            if let Some(index @ &mut UNUSED) = self.indices.get_mut(row as usize) {
+                *index = self.rows.len() as u32;
+                self.rows.push(untuned(&self.table, row));
+                self.sums.push(0.0);
+            }
         }
     }
 
@@ -76,6 +91,7 @@ impl Tuning {
         schedule: Schedule,
         is_cancelled: &dyn Fn() -> bool,
     ) {
+        self.add_rows(lines);
         simd::run(Epochs {
             tuning: self,
             lines,
@@ -86,13 +102,27 @@ impl Tuning {
 
     /// Returns the quantized embeddings for inference.
     pub(crate) fn tuned(&self) -> Tuned {
-        let mut tuned = Tuned::default();
-        for row in &self.rows {
-            let scale = kgents_classifier::quantize::quantize(row, &mut tuned.steps);
+        let mut tuned = Tuned {
+            steps: Vec::with_capacity(self.indices.len() * WORDS_DIMENSIONS),
+            scales: Vec::with_capacity(self.indices.len()),
+        };
+        for (index, row) in self.indices.iter().zip(0u32..) {
+            let stored = self.rows.get(*index as usize).copied();
+            let values = stored.unwrap_or_else(|| untuned(&self.table, row));
+            let scale = kgents_classifier::quantize::quantize(&values, &mut tuned.steps);
             tuned.scales.push(scale);
         }
         tuned
     }
+}
+
+/// Returns a row before training. That of a bigram is zero.
+fn untuned(table: &Table, row: u32) -> [f32; WORDS_DIMENSIONS] {
+    let mut values = [0.0; WORDS_DIMENSIONS];
+    if let Some((steps, scale)) = table.row(row) {
+        simd::add_steps(&mut values, scale, steps);
+    }
+    values
 }
 
 /// A training run.
@@ -106,7 +136,7 @@ struct Epochs<'a> {
 /// Buffers reused for every line.
 #[derive(Default)]
 struct Scratch {
-    /// The rows that survived dropout, with their weights.
+    /// The indices of the rows that survived dropout, with their weights.
     kept: Vec<(usize, f32)>,
     shares: Vec<f32>,
 }
@@ -132,7 +162,8 @@ impl Kernel for Epochs<'_> {
                 scratch.kept.clear();
                 for (row, weight) in line.bag.rows() {
                     if random.next() % 65_536 >= DROPOUT {
-                        scratch.kept.push((row as usize, weight));
+                        let index = self.tuning.indices.get(row as usize).unwrap_or(&UNUSED);
+                        scratch.kept.push((*index as usize, weight));
                     }
                 }
                 if !scratch.kept.is_empty() {

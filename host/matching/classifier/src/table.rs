@@ -27,8 +27,8 @@ const HEADER_BYTES: usize = 16;
 #[derive(Debug)]
 pub struct Table {
     pieces: WordPiece,
-    /// Quantized values of each row.
-    steps: Vec<[i8; WORDS_DIMENSIONS]>,
+    /// Quantized values of each row. They stay in the executable, whose pages processes share.
+    steps: &'static [[i8; WORDS_DIMENSIONS]],
     /// Scale of each row.
     scales: Vec<f32>,
     background: Vec<String>,
@@ -52,7 +52,7 @@ impl Table {
     ///
     /// # Errors
     /// [`Error::Table`], naming the file, if one is invalid or the files do not match.
-    pub fn parse(rows: &[u8], vocabulary: &str, background: &str) -> Result<Table, Error> {
+    pub fn parse(rows: &'static [u8], vocabulary: &str, background: &str) -> Result<Table, Error> {
         let damaged = |problem: String| Error::Table {
             part: "static64.bin",
             problem,
@@ -82,8 +82,7 @@ impl Table {
                 "has a scale in row {row} that is not above 0 and below 1"
             )));
         }
-        let (steps, _) = steps.as_chunks::<WORDS_DIMENSIONS>();
-        let steps = steps.iter().map(|row| row.map(u8::cast_signed)).collect();
+        let (steps, _) = bytemuck::cast_slice::<u8, i8>(steps).as_chunks::<WORDS_DIMENSIONS>();
         let mut digest = Sha256::new();
         for part in [rows, vocabulary.as_bytes(), background.as_bytes()] {
             digest.update((part.len() as u64).to_le_bytes());
@@ -231,7 +230,9 @@ mod tests {
                 "vocab.txt is invalid: the vocabulary has no `[UNK]`",
             ),
         ] {
-            let error = Table::parse(rows, vocabulary, "").unwrap_err().to_string();
+            let error = Table::parse(rows.to_vec().leak(), vocabulary, "")
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(wanted), "{error}");
             assert!(
                 error.ends_with("regenerate it with table/make.py"),
