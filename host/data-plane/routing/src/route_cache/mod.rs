@@ -97,6 +97,8 @@ pub struct RouteCache {
     /// False if the capacity is 0.
     is_enabled: bool,
     /// Whether an invalid value in the shared store has been logged.
+    /// Whether a question has been looked up.
+    is_used: AtomicBool,
     has_logged_invalid: AtomicBool,
     counters: Counters,
 }
@@ -117,6 +119,7 @@ impl RouteCache {
             encode,
             shared,
             is_enabled: entries > 0,
+            is_used: AtomicBool::new(false),
             has_logged_invalid: AtomicBool::new(false),
             counters: Counters::default(),
         }
@@ -134,6 +137,9 @@ impl RouteCache {
         if !self.is_enabled || !self.catch_up(directory) {
             self.counters.misses.add();
             return Lookup::Pass;
+        }
+        if !self.is_used.load(Ordering::Relaxed) {
+            self.is_used.store(true, Ordering::Relaxed);
         }
         let deadline = timeout.map(|timeout| (Instant::now(), timeout));
         for _ in 0..TRIES {
@@ -192,7 +198,7 @@ impl RouteCache {
     /// card, and a nanosecond or two per agent.
     pub fn fleet_changed(&self, directory: &Arc<Directory>) {
         if self.catch_up(directory) {
-            self.changes.write().apply_health(self.encode.as_deref());
+            self.changes.write().apply_health(self.encode_changes());
         }
     }
 
@@ -222,6 +228,13 @@ impl RouteCache {
         }
     }
 
+    /// Returns the encoder for changed cards, once there can be entries to compare them with. So a
+    /// sidecar whose agent calls by name never loads it.
+    fn encode_changes(&self) -> Option<&Encode> {
+        let is_used = self.is_used.load(Ordering::Relaxed);
+        self.encode.as_deref().filter(|_| is_used)
+    }
+
     /// Advances the change log to `directory`. Returns false if the log is already past it.
     fn catch_up(&self, directory: &Arc<Directory>) -> bool {
         for _ in 0..TRIES {
@@ -233,7 +246,7 @@ impl RouteCache {
                 return directory.revision == known.revision;
             }
             // Computed outside the lock, because it may encode texts.
-            let found = Found::between(&known, directory, self.encode.as_deref());
+            let found = Found::between(&known, directory, self.encode_changes());
             if self.changes.write().apply(found) {
                 return true;
             }

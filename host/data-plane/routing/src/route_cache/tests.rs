@@ -215,6 +215,29 @@ fn an_irrelevant_change_keeps_an_entry() {
 }
 
 #[test]
+fn changes_before_the_first_question_are_not_encoded_and_invalidate_nothing() {
+    let world = World::with(&FLEET);
+    let has_encoded = Arc::new(AtomicBool::new(false));
+    let noting = {
+        let has_encoded = Arc::clone(&has_encoded);
+        move |text: &str| {
+            has_encoded.store(true, Ordering::Relaxed);
+            encode(text)
+        }
+    };
+    let cache = RouteCache::new(64, &world.directory(), Some(Arc::new(noting)), None);
+    world.put("chess", "the openings of chess");
+    world.fails("weather", Status::Failed);
+    cache.fleet_changed(&world.directory());
+    assert!(!has_encoded.load(Ordering::Relaxed));
+    keep(&cache, &world, QUESTION, decided("translator", &[]));
+    world.put("payer", "pay every invoice");
+    let cached = cached_agent(&cache, &world, QUESTION);
+    assert_eq!(cached.as_deref(), Some("translator"));
+    assert!(has_encoded.load(Ordering::Relaxed));
+}
+
+#[test]
 fn a_relevant_change_invalidates_an_entry() {
     // The chosen agent or an alternative is changed or removed.
     assert!(!stays(|world| world.put("translator", "translate poems")));
