@@ -41,6 +41,7 @@ pub mod values;
 pub mod walk;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub use files::{FileError, bytes_of};
 pub use folder::{Card, MESH_FILE, PolicyFile, Problems};
@@ -74,7 +75,7 @@ pub struct Config {
     /// `budgets/*.yaml`, by file name; accounts are unique.
     pub budgets: Vec<Budget>,
     /// The cards in `agents/` and those that mesh.yaml lists.
-    pub cards: Vec<Card>,
+    pub cards: Arc<[Card]>,
     /// `routing/*.yaml`, by file name.
     pub example_files: Vec<kgents_routing::examples::ExampleFile>,
 }
@@ -125,7 +126,7 @@ impl Config {
             mesh: content.mesh,
             policies: content.policies,
             budgets: content.budgets,
-            cards: content.cards,
+            cards: content.cards.into(),
             example_files: content.example_files,
         })
     }
@@ -141,7 +142,7 @@ impl Config {
             mesh: content.mesh.with_replica_settings(&self.mesh),
             policies: content.policies,
             budgets: content.budgets,
-            cards: content.cards,
+            cards: content.cards.into(),
             example_files: content.example_files,
             ..self.clone()
         })

@@ -92,14 +92,14 @@ impl CardLoader {
     /// Fetches and registers the cards that are given as URLs, retrying until all succeed.
     pub async fn fetch_urls(
         self,
-        cards: Vec<Card>,
+        cards: Arc<[Card]>,
         clock: Arc<dyn Clock>,
         has_tried_all: Arc<AtomicBool>,
     ) {
         let mut pending: Vec<String> = cards
-            .into_iter()
+            .iter()
             .filter_map(|card| match card {
-                Card::Url(url) => Some(url),
+                Card::Url(url) => Some(url.clone()),
                 Card::File { .. } => None,
             })
             .collect();

@@ -120,9 +120,9 @@ impl Replica {
         {
             return Ok(Arc::clone(&known.config));
         }
-        let with_cards = |config: &Config, cards: Result<_, _>| Config {
+        let with_cards = |config: &Config, cards: Result<Vec<_>, _>| Config {
             // An invalid card leaves the cards as they were.
-            cards: cards.unwrap_or_else(|_| config.cards.clone()),
+            cards: cards.map_or_else(|_| Arc::clone(&config.cards), Arc::from),
             ..config.clone()
         };
         let copy = self.copy();
