@@ -4,6 +4,8 @@
 mod deciders;
 mod export;
 mod exported_deciders;
+#[cfg(target_os = "linux")]
+mod reuse;
 mod up;
 
 use kgents_tests::{Mesh, Setup};

@@ -10,6 +10,11 @@ use spin_sdk::http::{Fields, IncomingRequest};
 use super::wait::{ReadError, Reader, within};
 use crate::setup::Setup;
 
+/// Smaller chunks of a body are merged, so that a body sent byte by byte takes no more memory.
+const CHUNK_BYTES_MIN: usize = 4096;
+/// The prefix of the runtime's routing headers, which neither the gateway nor the nucleus reads.
+const ROUTING_PREFIX: &str = "spin-";
+
 /// A request's method, target and headers.
 pub struct Head {
     pub method: Method,
@@ -60,12 +65,14 @@ impl Head {
     }
 }
 
-/// Converts WASI fields to a header map.
+/// Converts WASI fields to a header map, without the routing headers.
 pub fn headers(fields: &Fields) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    for (name, value) in fields.entries() {
+    let mut entries = fields.entries();
+    entries.retain(|(name, _)| !name.starts_with(ROUTING_PREFIX));
+    let mut headers = HeaderMap::try_with_capacity(entries.len()).unwrap_or_default();
+    for (name, value) in entries {
         let name = HeaderName::from_bytes(name.as_bytes());
-        let value = HeaderValue::from_bytes(&value);
+        let value = HeaderValue::try_from(value);
         // The runtime has already parsed the headers; an invalid one is skipped.
         if let (Ok(name), Ok(value)) = (name, value) {
             headers.append(name, value);
@@ -98,23 +105,28 @@ enum BodyError {
     Truncated,
 }
 
+/// Joins the chunks at the end, because a buffer that doubles would take up to four times the body.
 async fn read_to_end(reader: &mut Reader, max: usize) -> Result<Vec<u8>, BodyError> {
-    let mut body = Vec::new();
+    let mut chunks = Vec::new();
+    let mut length = 0;
     while let Some(bytes) = reader
         .next()
         .await
         .map_err(|ReadError| BodyError::Truncated)?
     {
-        if body.len() + bytes.len() > max {
+        length += bytes.len();
+        if length > max {
             return Err(BodyError::TooLong);
         }
-        if body.is_empty() {
-            body = bytes;
-        } else {
-            body.extend_from_slice(&bytes);
+        match chunks.last_mut() {
+            Some(last) if Vec::len(last) < CHUNK_BYTES_MIN => last.extend_from_slice(&bytes),
+            _ => chunks.push(bytes),
         }
     }
-    Ok(body)
+    Ok(match chunks.as_mut_slice() {
+        [only] => std::mem::take(only),
+        chunks => chunks.concat(),
+    })
 }
 
 /// Reads and discards the rest of a body.

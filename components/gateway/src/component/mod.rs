@@ -1,12 +1,14 @@
 //! The Spin HTTP handler (WASI 0.2). It only does I/O; `kgents-codecs` makes the decisions.
 //!
 //! Reading order: this file, `incoming` (the request), `nucleus` (the call), `outgoing` (the
-//! response), `proxy` (MCP and the console), `wait` (WASI streams and timers).
+//! response), `proxy` (MCP and the console), `wait` (WASI streams and timers), `erase` (clears the
+//! memory for the next request).
 //!
 //! Nothing here panics: a panic would be a trap, and the caller would get an empty 500.
 //! `/healthz` shows that the component runs; `/readyz` fetches the mesh's card from the
 //! nucleus, which verifies the address, the network and the token.
 
+mod erase;
 mod incoming;
 mod nucleus;
 mod outgoing;
@@ -14,6 +16,7 @@ mod proxy;
 mod wait;
 
 use std::io::Write as _;
+use std::sync::OnceLock;
 
 use http::{Method, StatusCode};
 use spin_sdk::http::{IncomingRequest, ResponseOutparam};
@@ -35,7 +38,18 @@ const DEFAULT_BASE_URL: &str = "http://localhost";
 const SIDECAR_PREFIX: &str = "/v1/sidecar/";
 
 #[spin_sdk::http_component]
-async fn handle(request: IncomingRequest, out: ResponseOutparam) {
+fn handle(request: IncomingRequest, out: ResponseOutparam) {
+    run(request, out);
+    erase::stack();
+}
+
+/// Not inlined, so that the request's data is only in frames that [`erase::stack`] clears.
+#[inline(never)]
+fn run(request: IncomingRequest, out: ResponseOutparam) {
+    spin_executor::run(respond(request, out));
+}
+
+async fn respond(request: IncomingRequest, out: ResponseOutparam) {
     let head = Head::of(&request);
     if head.path() == ingress::HEALTH_PATH {
         return outgoing::plain(out, StatusCode::OK, "ok\n").await;
@@ -44,10 +58,10 @@ async fn handle(request: IncomingRequest, out: ResponseOutparam) {
         let text = "this is a gateway; a sidecar needs the address of the nucleus\n";
         return outgoing::plain(out, StatusCode::NOT_FOUND, text).await;
     }
-    match Setup::read(variable) {
-        Ok(setup) if head.path() == ingress::READY_PATH => ready(&setup, &head, request, out).await,
-        Ok(setup) if head.is_passed() => proxy::pass(&setup, &head, request, out).await,
-        Ok(setup) => serve(&setup, &head, request, out).await,
+    match setup() {
+        Ok(setup) if head.path() == ingress::READY_PATH => ready(setup, &head, request, out).await,
+        Ok(setup) if head.is_passed() => proxy::pass(setup, &head, request, out).await,
+        Ok(setup) => serve(setup, &head, request, out).await,
         Err(fault) => {
             log(&fault);
             let failure = fault.failure(0);
@@ -58,6 +72,16 @@ async fn handle(request: IncomingRequest, out: ResponseOutparam) {
             outgoing::whole(out, &ReplyHead::default(), shape.unary(Err(&failure))).await;
         }
     }
+}
+
+/// Returns the variables, which an instance reads once.
+fn setup() -> Result<&'static Setup, NucleusError> {
+    static SETUP: OnceLock<Setup> = OnceLock::new();
+    if let Some(setup) = SETUP.get() {
+        return Ok(setup);
+    }
+    let setup = Setup::read(variable)?;
+    Ok(SETUP.get_or_init(|| setup))
 }
 
 fn variable(name: &'static str) -> Result<Option<String>, spin_sdk::variables::Error> {

@@ -1,7 +1,6 @@
 //! HTTP client for the nucleus: a streamed `/v1/exchange` call, or a request from `proxy`.
 
-use std::future::poll_fn;
-use std::task::Poll;
+use std::sync::LazyLock;
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use kgents_codecs::exchange_reader::{ExchangeReader, Step};
@@ -9,17 +8,20 @@ use kgents_codecs::exchange_wire::{self, ExchangeRequest, WireError};
 use kgents_codecs::ingress::{HEARTBEAT_AFTER, NucleusError};
 use kgents_codecs::passthrough;
 use kgents_codecs::reply::JSON;
+use kgents_types::Operation;
 use spin_sdk::http::{ErrorCode, IncomingResponse, Method, OutgoingRequest, Scheme};
 use spin_sdk::wit::wasi::http0_2_0::outgoing_handler;
 use spin_sdk::wit::wasi::http0_2_0::types::{FutureIncomingResponse, RequestOptions};
 
 use super::incoming::Head;
 use super::outgoing::fields;
-use super::wait::{ReadError, Reader, Writer, wake};
+use super::wait::{ReadError, Reader, Writer};
 use crate::setup::{AUTHORIZATION, Setup};
 
 /// The environment variable with this component's digest; see `spin.toml`.
 const DIGEST_VARIABLE: &str = "KGENTS_DIGEST_GATEWAY";
+/// The room for a short call with its token. A model call gets more, also for long headers.
+const CALL_BYTES: usize = 2048;
 /// The connect timeout, in nanoseconds. The nucleus is on the local network.
 const CONNECT_NS: u64 = 5_000_000_000;
 /// The idle timeout, in nanoseconds: long enough to miss two heartbeats.
@@ -71,7 +73,7 @@ async fn call(
     mut headers: HeaderMap,
     exchange: &ExchangeRequest,
 ) -> Result<Answer, NucleusError> {
-    let body = exchange.to_bytes();
+    let body = encode(exchange)?;
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(body.len()));
     headers.insert(AUTHORIZATION, setup.authorization.clone());
@@ -93,7 +95,7 @@ async fn call(
         }
         pending
     };
-    let response = response_head(pending).await?;
+    let response = response_head(pending)?;
     let status = response.status();
     if status != StatusCode::OK.as_u16() {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
@@ -107,6 +109,19 @@ async fn call(
     })
 }
 
+/// Serializes a call. A buffer that grows is copied each time, so it starts with room for a model
+/// call's body, which is the largest.
+fn encode(exchange: &ExchangeRequest) -> Result<Vec<u8>, NucleusError> {
+    let model_body_bytes = match &exchange.call.operation {
+        Operation::Infer(call) => call.body.as_bytes().len(),
+        _ => 0,
+    };
+    let mut body = Vec::with_capacity(CALL_BYTES + model_body_bytes + model_body_bytes / 64);
+    serde_json::to_writer(&mut body, exchange)
+        .map_err(|error| unreachable(&format!("cannot encode the call: {error}")))?;
+    Ok(body)
+}
+
 /// Builds a request to the nucleus, without its body.
 pub fn request(
     setup: &Setup,
@@ -114,12 +129,13 @@ pub fn request(
     target: &str,
     mut headers: HeaderMap,
 ) -> Result<OutgoingRequest, NucleusError> {
-    let digest = std::env::var(DIGEST_VARIABLE).unwrap_or_default();
-    headers.extend(
-        digest
-            .parse()
-            .map(|digest: HeaderValue| (passthrough::DIGEST, digest)),
-    );
+    static DIGEST: LazyLock<Option<HeaderValue>> = LazyLock::new(|| {
+        let digest = std::env::var(DIGEST_VARIABLE).unwrap_or_default();
+        digest.parse().ok()
+    });
+    if let Some(digest) = &*DIGEST {
+        headers.insert(passthrough::DIGEST, digest.clone());
+    }
     let request = OutgoingRequest::new(fields(&headers));
     let scheme = if setup.scheme == http::uri::Scheme::HTTPS {
         Scheme::Https
@@ -150,20 +166,13 @@ pub fn send(request: OutgoingRequest) -> Result<FutureIncomingResponse, NucleusE
         .map_err(|code| unreachable(&format!("{code:?}")))
 }
 
-/// Waits for the response head.
-pub async fn response_head(
-    pending: FutureIncomingResponse,
-) -> Result<IncomingResponse, NucleusError> {
-    let mut _token = None;
-    poll_fn(|context| match pending.get() {
-        Some(Ok(response_head)) => Poll::Ready(response_head.map_err(|code| classify(&code))),
-        Some(Err(())) => Poll::Ready(Err(unreachable("the response was already consumed"))),
-        None => {
-            _token = Some(wake(pending.subscribe(), context));
-            Poll::Pending
-        }
-    })
-    .await
+/// Waits for the response head. It blocks, since the request has nothing else to do meanwhile.
+pub fn response_head(pending: FutureIncomingResponse) -> Result<IncomingResponse, NucleusError> {
+    pending.subscribe().block();
+    match pending.get() {
+        Some(Ok(response_head)) => response_head.map_err(|code| classify(&code)),
+        Some(Err(())) | None => Err(unreachable("the runtime did not provide the response")),
+    }
 }
 
 /// Classifies an error by whether the request may have reached the nucleus.

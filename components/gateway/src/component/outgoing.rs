@@ -62,8 +62,11 @@ pub async fn write(out: ResponseOutparam, status: StatusCode, headers: &HeaderMa
 
 fn response(status: StatusCode, headers: &HeaderMap) -> OutgoingResponse {
     let response = OutgoingResponse::new(fields(headers));
-    // Cannot fail for a three-digit status.
-    let _ = response.set_status_code(status.as_u16());
+    // A new response has the status 200.
+    if status != StatusCode::OK {
+        // Cannot fail for a three-digit status.
+        let _ = response.set_status_code(status.as_u16());
+    }
     response
 }
 

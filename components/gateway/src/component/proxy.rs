@@ -51,7 +51,7 @@ async fn forward_request(
     } else {
         nucleus::send(outgoing).map_err(log_failure)?
     };
-    nucleus::response_head(pending).await.map_err(log_failure)
+    nucleus::response_head(pending).map_err(log_failure)
 }
 
 /// Sends `outgoing` with the body of `request`. The first chunk, usually the whole body, leaves

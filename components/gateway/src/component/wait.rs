@@ -16,7 +16,7 @@ use wasi::io::streams::{InputStream, OutputStream, StreamError};
 const READ_BYTES: u64 = 64 * 1024;
 
 /// Wakes this task when `pollable` is ready. Drop the token before closing the polled resource.
-pub fn wake(pollable: Pollable, context: &Context<'_>) -> CancelOnDropToken {
+fn wake(pollable: Pollable, context: &Context<'_>) -> CancelOnDropToken {
     push_waker_and_get_token(pollable, context.waker().clone()).into()
 }
 
