@@ -24,19 +24,25 @@ use kgents_config::PolicyFile;
 use kgents_config::deciders::DecidersFile;
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{
-    Artifact, Artifacts, Deciders, Engine, EngineConfig, Error, LoadError, Pheromones, Policy,
-    Precompiled, Router, Stamp,
+    Artifact, Artifacts, Deciders, Engine, EngineConfig, Error, LoadError, PageAligned, Pheromones,
+    Policy, Precompiled, Router, Stamp,
 };
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 macro_rules! embedded {
-    ($name:literal) => {
+    ($name:literal) => {{
+        static CODE: &PageAligned<[u8]> = &PageAligned(*include_bytes!(concat!(
+            env!("KGENTS_COMPONENTS"),
+            "/",
+            $name,
+            ".cwasm"
+        )));
         Artifact {
             name: $name,
             wasm: include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/", $name, ".wasm")),
             precompiled: Some(Precompiled {
-                cwasm: include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/", $name, ".cwasm")),
+                cwasm: &CODE.0,
                 stamp: include_str!(concat!(
                     env!("KGENTS_COMPONENTS"),
                     "/",
@@ -44,11 +50,12 @@ macro_rules! embedded {
                     ".cwasm.sha256"
                 )),
                 path: None,
+                in_place: None,
                 // INVARIANT: build.rs has checked the stamp.
                 is_embedded: true,
             }),
         }
-    };
+    }};
 }
 
 // Statics, so that the binary holds each decider once.
@@ -93,57 +100,40 @@ pub fn router() -> Result<Router, Error> {
 
 /// Loads the deciders of a sidecar.
 pub fn sidecar() -> anyhow::Result<kgents_sidecar::Deciders> {
-    let deciders = kgents_sidecar::Deciders::load(&ROUTER, &POLICY);
-    release_pages(&POLICY);
-    deciders
+    kgents_sidecar::Deciders::load(&in_place(ROUTER), &in_place(POLICY))
 }
 
 /// Loads the five embedded deciders.
 pub(crate) fn built_in() -> Result<Deciders, Error> {
-    load(EngineConfig::default())
+    load(EngineConfig::default(), in_place)
 }
 
 /// Loads one instance of each embedded decider, for a command. [`DeciderComponent`] replaces them.
 pub fn for_command() -> Result<Deciders, Error> {
-    load(single_instance())
+    load(single_instance(), std::convert::identity)
 }
 
-fn load(config: EngineConfig) -> Result<Deciders, Error> {
-    let artifacts = Artifacts {
-        router: ROUTER,
-        policy: POLICY,
-        pheromone: PHEROMONE,
-        health: HEALTH,
-        agents: AGENTS,
-    };
-    let deciders = Deciders::load(&Engine::new(config)?, &artifacts);
-    release_pages(&POLICY);
-    deciders
-}
-
-/// Drops an embedded decider from the resident set. Loading has read its machine code, and runs a copy.
-#[cfg(target_os = "linux")]
-fn release_pages(artifact: &Artifact<'static>) {
-    use rustix::mm::{Advice, madvise};
-    // A multiple of every page size. `rustix::param::page_size` crashes under valgrind.
-    let page_bytes = 64 * 1024;
-    if let Some(Precompiled { cwasm: bytes, .. }) = artifact.precompiled {
-        let first_page = bytes.as_ptr().align_offset(page_bytes);
-        let pages = bytes.get(first_page..).unwrap_or_default();
-        let length = pages.len() - pages.len() % page_bytes;
-        let start = pages.as_ptr().cast_mut().cast();
-        // SAFETY: these are whole pages of `include_bytes!` data, a mapping of the executable that
-        // is never written. A later read faults the same bytes in again.
-        #[expect(unsafe_code, reason = "the only way to release mapped pages")]
-        let released = unsafe { madvise(start, length, Advice::LinuxDontNeed) };
-        if let Err(error) = released {
-            tracing::debug!(%error, "cannot release the pages of an embedded decider");
-        }
+/// Lets a decider run in place. A process can do that once, so short-lived instances get a copy.
+fn in_place(mut artifact: Artifact<'static>) -> Artifact<'static> {
+    if let Some(code) = &mut artifact.precompiled {
+        code.in_place = Some(code.cwasm);
     }
+    artifact
 }
 
-#[cfg(not(target_os = "linux"))]
-fn release_pages(_: &Artifact<'static>) {}
+fn load(
+    config: EngineConfig,
+    place: fn(Artifact<'static>) -> Artifact<'static>,
+) -> Result<Deciders, Error> {
+    let artifacts = Artifacts {
+        router: place(ROUTER),
+        policy: place(POLICY),
+        pheromone: place(PHEROMONE),
+        health: place(HEALTH),
+        agents: place(AGENTS),
+    };
+    Deciders::load(&Engine::new(config)?, &artifacts)
+}
 
 /// Converts policy files to the decider's input.
 pub fn sources(files: &[PolicyFile]) -> Vec<Source> {

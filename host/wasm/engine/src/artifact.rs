@@ -12,6 +12,7 @@ use wasmtime::component::{Component, InstancePre, Linker};
 use crate::checksummed;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::in_place;
 use crate::store::StoreData;
 
 /// A decider's build output.
@@ -36,6 +37,9 @@ pub struct Precompiled<'a> {
     /// only the code that runs is resident, and processes share it. It must be as trusted as the
     /// binary, and must not be modified while in use.
     pub path: Option<&'a Path>,
+    /// The same bytes as `cwasm`, to run them where they are instead of copying them. That works
+    /// once in a process, on x86-64 Linux, if they are [`PageAligned`](crate::PageAligned).
+    pub in_place: Option<&'static [u8]>,
     /// Whether the build checked the stamp's checksums and embedded these bytes in the binary.
     /// Loading then skips the checksums.
     pub is_embedded: bool,
@@ -230,20 +234,23 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
     if !code.is_embedded && stamp.cwasm != sha256(code.cwasm) {
         return Err(Origin::Corrupt);
     }
-    if let Some(path) = code.path {
-        // SAFETY: as below, and the file holds the checked bytes. It is installed with the binary,
-        // and `precompile` replaces it instead of modifying it.
-        #[expect(unsafe_code, reason = "the only way to map precompiled code")]
-        let mapped = unsafe { Component::deserialize_file(engine.wasmtime(), path) };
-        match mapped {
-            Ok(component) => return Ok(component),
-            // A file system that is mounted `noexec` refuses the mapping.
-            Err(error) => tracing::info!(
-                decider = artifact.name,
-                error = format!("{error:#}"),
-                "cannot map the precompiled code; copying it",
-            ),
-        }
+    // SAFETY: as below. A file holds the checked bytes: it is installed with the binary, and
+    // `precompile` replaces it instead of modifying it.
+    #[expect(unsafe_code, reason = "the only way to map precompiled code")]
+    let mapped = match (code.path, code.in_place) {
+        (Some(path), _) => Some(unsafe { Component::deserialize_file(engine.wasmtime(), path) }),
+        (None, Some(bytes)) => unsafe { in_place::load(engine.wasmtime(), bytes) },
+        (None, None) => None,
+    };
+    match mapped {
+        Some(Ok(component)) => return Ok(component),
+        // A file system that is mounted `noexec` refuses the mapping.
+        Some(Err(error)) => tracing::info!(
+            decider = artifact.name,
+            error = format!("{error:#}"),
+            "cannot map the precompiled code; copying it",
+        ),
+        None => tracing::debug!(decider = artifact.name, "copying the precompiled code"),
     }
     // SAFETY: `deserialize` trusts its input, which must be unmodified output of
     // `precompile_component`. Our build writes the stamp and embeds it in the same binary as the

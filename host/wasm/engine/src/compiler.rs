@@ -5,6 +5,9 @@ use std::hash::{Hash, Hasher};
 use sha2::{Digest, Sha256};
 use wasmtime::{Config, OptLevel};
 
+/// Each thread needs megabytes, and a rule has few large functions to share out.
+const THREADS_MAX: usize = 4;
+
 /// Applies the settings that deciders and reflexes share. None of them affects loading, so an
 /// engine without a compiler accepts the resulting code.
 pub(crate) fn configure(config: &mut Config) {
@@ -12,6 +15,19 @@ pub(crate) fn configure(config: &mut Config) {
         .cranelift_opt_level(OptLevel::Speed)
         // Canonical NaNs make results independent of the processor, which replay relies on.
         .cranelift_nan_canonicalization(true);
+}
+
+/// Runs a compilation on threads that exit with it. Those of rayon's global pool would sleep for
+/// ever with the pages that Cranelift has freed.
+pub(crate) fn on_own_threads<T: Send>(
+    compile: impl FnOnce() -> wasmtime::Result<T> + Send,
+) -> wasmtime::Result<T> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = rayon::ThreadPoolBuilder::new()
+        .num_threads(cores.min(THREADS_MAX))
+        .thread_name(|_| "kgents-compiler".to_owned())
+        .build()?;
+    threads.install(compile)
 }
 
 /// Enables x86-64-v2 instructions, common since 2011. Without them a vector shuffle is a call

@@ -80,7 +80,7 @@ impl CallLimits {
 /// Pool sizes and call limits of the deciders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineConfig {
-    /// Pooled instances per decider, which limits its concurrent calls. The pool also holds one
+    /// The most pooled instances per decider, which limits its concurrent calls. The pool also holds one
     /// spare. Default: the machine's parallelism.
     pub instances: NonZeroUsize,
     /// Limits of the router, pheromone, health and agents deciders.

@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 use wasmtime::{Config, EngineWeak};
 
 use crate::checksummed::Digest;
@@ -34,6 +36,7 @@ pub struct Engine {
     wasmtime: wasmtime::Engine,
     config: EngineConfig,
     loader: Sender<Job>,
+    instances_needed: Arc<Mutex<BTreeMap<String, Arc<AtomicUsize>>>>,
     replaced: Arc<ArcSwapOption<BTreeMap<String, String>>>,
     #[cfg(feature = "compile")]
     compatibility: Arc<str>,
@@ -55,6 +58,7 @@ impl Engine {
             wasmtime,
             config,
             loader,
+            instances_needed: Arc::default(),
             replaced: Arc::default(),
         })
     }
@@ -90,6 +94,12 @@ impl Engine {
         &self.wasmtime
     }
 
+    /// Returns the most instances that a pool of this decider has grown to.
+    pub(crate) fn instances_needed(&self, decider: &str) -> Arc<AtomicUsize> {
+        let mut all = self.instances_needed.lock();
+        Arc::clone(all.entry(decider.to_owned()).or_default())
+    }
+
     pub(crate) fn loader(&self) -> Sender<Job> {
         self.loader.clone()
     }
@@ -104,6 +114,7 @@ fn new_wasmtime() -> wasmtime::Result<wasmtime::Engine> {
     crate::compiler::configure(&mut config);
     #[cfg(all(feature = "compile", target_arch = "x86_64"))]
     crate::compiler::enable_x86_64_v2(&mut config);
+    crate::in_place::configure(&mut config);
     config
         .wasm_component_model(true)
         .epoch_interruption(true)

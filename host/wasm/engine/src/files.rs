@@ -43,6 +43,7 @@ impl ArtifactFiles {
                 cwasm,
                 stamp,
                 path: Some(&self.cwasm_path),
+                in_place: None,
                 is_embedded: false,
             }),
         }

@@ -17,7 +17,8 @@
 //!
 //! Design:
 //! - Compiling or instantiating for each call would cost more than the decision. So deciders are
-//!   precompiled and run on the calling thread, with one instance per thread and a spare.
+//!   precompiled and run on the calling thread, with up to one instance per thread and a spare.
+//!   A pool starts with three and grows in the background, as an idle mesh may have 100 cores.
 //! - wasmtime is at 48, the long-term release that fits the pinned Rust version.
 //! - Deciders are precompiled for x86-64-v2 and reflexes for the baseline, so the binary runs
 //!   on other machines. Below v2 a vector shuffle is a call into the engine, and AVX2 gains
@@ -41,6 +42,7 @@ pub mod deciders;
 pub mod engine;
 pub mod error;
 pub mod files;
+mod in_place;
 mod memory_limiter;
 mod pool;
 #[cfg(feature = "compile")]
@@ -58,4 +60,5 @@ pub use deciders::{
 pub use engine::Engine;
 pub use error::Error;
 pub use files::{AllFiles, ArtifactFiles};
+pub use in_place::PageAligned;
 pub use memory_limiter::{MemoryLimiter, TABLE_ELEMENTS_MAX};

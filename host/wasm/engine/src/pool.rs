@@ -1,8 +1,13 @@
 //! Instance pool of one decider. A call has exclusive use of an instance. A failed instance
 //! is dropped, a spare takes its place, and the loader thread creates the next spare. Calls
 //! take microseconds, so the pool is synchronous.
+//!
+//! A pool starts small. When a call takes the last idle instance, the loader thread adds another,
+//! up to the pool's size. No call creates one of those, since loading policies can take seconds.
+//! A later pool of the same decider starts as large, so that a busy mesh can reload its policies.
 
 use std::num::NonZeroUsize;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -14,6 +19,9 @@ use crate::engine::{Engine, Job};
 use crate::error::Error;
 use crate::memory_limiter::CallFailure;
 use crate::store::{StoreData, new_store, start_call};
+
+/// Instances that a pool starts with: for two concurrent calls, and a spare.
+const INITIAL_INSTANCES: usize = 3;
 
 /// One instance in its own store.
 pub(crate) struct PooledInstance<T> {
@@ -88,24 +96,31 @@ impl<T: Send + 'static> Clone for Pool<T> {
 struct Inner<T> {
     decider: String,
     limits: CallLimits,
+    size: usize,
+    /// See [`Engine::instances_needed`].
+    needed: Arc<AtomicUsize>,
     make: Make<T>,
     state: Mutex<PoolState<T>>,
     instance_returned: Condvar,
     loader: Sender<Job>,
 }
 
-/// INVARIANT: idle, in-use, loading and `missing` instances add up to the pool's size.
+/// INVARIANT: idle, in-use, loading, `missing` and `unneeded` instances add up to the pool's size.
 struct PoolState<T> {
     /// Idle instances, used LIFO so that their memory is still in the CPU cache.
     idle: Vec<PooledInstance<T>>,
     /// Discarded instances whose replacement has not started.
     missing: usize,
+    /// Instances that have not been needed yet.
+    unneeded: usize,
+    /// Whether the loader thread has a job to add one of those.
+    is_growing: bool,
     /// Calls that wait for an instance.
     waiting: usize,
 }
 
 impl<T: Send + 'static> Pool<T> {
-    /// Creates a full pool of the engine's configured size plus a spare. `first`, if given, is one
+    /// Creates a pool of up to the engine's configured size plus a spare. `first`, if given, is one
     /// of its instances.
     pub(crate) fn new(
         engine: &Engine,
@@ -128,12 +143,18 @@ impl<T: Send + 'static> Pool<T> {
         make: Make<T>,
     ) -> Result<Self, Error> {
         let size = instances.get() + 1;
-        let idle = fill(size, first, &make)?;
+        let needed = engine.instances_needed(decider);
+        let initial = needed.load(Relaxed).max(INITIAL_INSTANCES);
+        let idle = fill(size.min(initial), first, &make)?;
         Ok(Self(Arc::new(Inner {
             decider: decider.to_owned(),
             limits,
+            size,
+            needed,
             make,
             state: Mutex::new(PoolState {
+                unneeded: size - idle.len(),
+                is_growing: false,
                 idle,
                 missing: 0,
                 waiting: 0,
@@ -186,11 +207,16 @@ impl<T: Send + 'static> Inner<T> {
 
     /// Checks out an idle instance. If there is none, creates a missing one, or else waits for one
     /// until the deadline.
-    fn take(&self) -> Result<PooledInstance<T>, Error> {
+    fn take(self: &Arc<Self>) -> Result<PooledInstance<T>, Error> {
         let mut state = self.lock();
         let mut wait_started = None;
         loop {
             if let Some(instance) = state.idle.pop() {
+                if state.idle.is_empty() && state.unneeded > 0 && !state.is_growing {
+                    state.is_growing = true;
+                    drop(state);
+                    self.schedule(Self::grow);
+                }
                 return Ok(instance);
             }
             if state.missing > 0 {
@@ -233,14 +259,41 @@ impl<T: Send + 'static> Inner<T> {
             self.instance_returned.notify_one();
         }
         drop(state);
+        self.schedule(Self::refill);
+    }
+
+    /// Runs `job` on the loader thread, unless the pool is dropped first.
+    fn schedule(self: &Arc<Self>, job: fn(&Self)) {
         let pool: Weak<Self> = Arc::downgrade(self);
-        let refill = move || {
+        let job = move || {
             if let Some(pool) = pool.upgrade() {
-                pool.refill();
+                job(&pool);
             }
         };
-        if self.loader.send(Box::new(refill)).is_err() {
+        if self.loader.send(Box::new(job)).is_err() {
             tracing::error!(decider = self.decider, "the loader thread has exited");
+        }
+    }
+
+    /// Adds one instance. After a failure the pool keeps its size, so that it does not retry with
+    /// every call.
+    fn grow(&self) {
+        match (self.make)() {
+            Ok(instance) => {
+                tracing::debug!(decider = self.decider, "adding an instance to the pool");
+                let mut state = self.lock();
+                state.unneeded -= 1;
+                state.is_growing = false;
+                self.needed.fetch_max(self.size - state.unneeded, Relaxed);
+                drop(state);
+                self.put(instance);
+            }
+            Err(error) => tracing::warn!(
+                decider = self.decider,
+                code = error.code(),
+                %error,
+                "failed to add an instance; calls share the existing ones",
+            ),
         }
     }
 
@@ -315,7 +368,6 @@ fn milliseconds(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
     use std::sync::mpsc;
 
     use wasmtime::Trap;
@@ -327,14 +379,18 @@ mod tests {
     const WATCHDOG: Duration = Duration::from_secs(60);
 
     fn engine() -> Engine {
+        engine_for(1)
+    }
+
+    fn engine_for(threads: usize) -> Engine {
         Engine::new(EngineConfig {
-            instances: NonZeroUsize::MIN,
+            instances: NonZeroUsize::new(threads).unwrap(),
             ..EngineConfig::default()
         })
         .unwrap()
     }
 
-    /// Builds a pool of two numbered instances. Creation fails for numbers that match `fails`.
+    /// Builds a pool of numbered instances. Creation fails for numbers that match `fails`.
     fn pool(engine: &Engine, fails: impl Fn(usize) -> bool + Send + Sync + 'static) -> Pool<usize> {
         let limits = CallLimits {
             deadline: Duration::from_millis(1),
@@ -344,7 +400,7 @@ mod tests {
         let make = {
             let engine = engine.clone();
             move || {
-                let number = made.fetch_add(1, Ordering::Relaxed);
+                let number = made.fetch_add(1, Relaxed);
                 if fails(number) {
                     return Err(Error::Instance {
                         decider: "test".into(),
@@ -364,6 +420,56 @@ mod tests {
     fn discard(pool: &Pool<usize>) {
         let lost = pool.call(|_, _| Err::<(), _>(Trap::UnreachableCodeReached.into()));
         assert_eq!(lost.unwrap_err().code(), "decider-trapped");
+    }
+
+    /// The loader runs jobs in order, so this one runs after the earlier ones.
+    fn wait_for_loader(engine: &Engine) {
+        let (done, wait) = mpsc::channel();
+        engine
+            .loader()
+            .send(Box::new(move || done.send(()).unwrap()))
+            .unwrap();
+        wait.recv_timeout(WATCHDOG).unwrap();
+    }
+
+    /// Nests calls until the pool is busy, and returns how many ran at once.
+    fn concurrent_calls_max(engine: &Engine, pool: &Pool<usize>) -> usize {
+        wait_for_loader(engine);
+        match pool.call(|_, _| Ok(concurrent_calls_max(engine, pool))) {
+            Ok(inner) => inner + 1,
+            Err(error) => {
+                assert!(matches!(error, Error::Busy { .. }), "{error}");
+                0
+            }
+        }
+    }
+
+    #[test]
+    fn a_pool_grows_to_its_size_only_under_concurrent_calls() {
+        let engine = engine_for(8);
+        let pool = pool(&engine, |_| false);
+        for _ in 0..20 {
+            number(&pool).unwrap();
+        }
+        wait_for_loader(&engine);
+        assert_eq!(pool.0.lock().idle.len(), INITIAL_INSTANCES);
+        assert_eq!(concurrent_calls_max(&engine, &pool), 9);
+    }
+
+    #[test]
+    fn the_successor_of_a_pool_that_has_grown_starts_as_large() {
+        let engine = engine_for(8);
+        concurrent_calls_max(&engine, &pool(&engine, |_| false));
+        assert_eq!(pool(&engine, |_| false).0.lock().idle.len(), 9);
+    }
+
+    #[test]
+    fn a_pool_that_cannot_grow_serves_with_the_instances_that_it_has() {
+        let engine = engine_for(8);
+        let pool = pool(&engine, |number| number >= INITIAL_INSTANCES);
+        for _ in 0..2 {
+            assert_eq!(concurrent_calls_max(&engine, &pool), INITIAL_INSTANCES);
+        }
     }
 
     #[test]
@@ -422,13 +528,7 @@ mod tests {
         let pool = pool(&engine, |_| false);
         discard(&pool);
         discard(&pool);
-        // The loader runs jobs in order, so this one runs after the refills.
-        let (done, wait) = mpsc::channel();
-        engine
-            .loader()
-            .send(Box::new(move || done.send(()).unwrap()))
-            .unwrap();
-        wait.recv_timeout(WATCHDOG).unwrap();
+        wait_for_loader(&engine);
         assert_eq!(pool.0.lock().idle.len(), 2);
         assert_eq!(pool.0.lock().missing, 0);
     }
@@ -466,12 +566,7 @@ mod tests {
         let weak = Arc::downgrade(&pool.0);
         discard(&pool);
         drop(pool);
-        let (done, wait) = mpsc::channel();
-        engine
-            .loader()
-            .send(Box::new(move || done.send(()).unwrap()))
-            .unwrap();
-        wait.recv_timeout(WATCHDOG).unwrap();
+        wait_for_loader(&engine);
         assert!(weak.upgrade().is_none());
     }
 }

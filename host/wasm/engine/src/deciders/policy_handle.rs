@@ -68,8 +68,7 @@ impl Policy {
         }
     }
 
-    /// Validates policies in one instance, then loads them into a new pool. Blocks until the pool
-    /// is full.
+    /// Validates policies in one instance, then loads them into a new pool. Blocks.
     pub fn load(&self, sources: &[Source]) -> Result<PolicySet, LoadError> {
         self.load_limited(sources, NonZeroUsize::MAX)
     }

@@ -98,11 +98,7 @@ impl ReflexEngine {
         let manifest = Manifest::read(component)?;
         #[cfg(feature = "compile")]
         if self.can_compile {
-            let code = match super::shell::module(component) {
-                Some(module) => self.wasmtime.precompile_module(module),
-                None => self.wasmtime.precompile_component(component),
-            };
-            let code = code.map_err(|error| compile_error(&manifest, &error))?;
+            let code = compile(component).map_err(|error| compile_error(&manifest, &error))?;
             let digest = Digest::of(component);
             return Ok(checksummed::seal(&self.compatibility, &digest, &code));
         }
@@ -114,17 +110,16 @@ impl ReflexEngine {
     pub fn load(&self, component: &[u8], code: Option<&[u8]>) -> Result<Reflex, Error> {
         let manifest = Manifest::read(component)?;
         let digest = Digest::of(component);
-        let code = code.and_then(|code| checksummed::open(code, &self.compatibility, &digest));
-        let compiled = match code {
-            Some(code) => self.compiled(code),
-            #[cfg(feature = "compile")]
-            None if self.can_compile => match super::shell::module(component) {
-                Some(module) => wasmtime::Module::new(&self.wasmtime, module).map(Compiled::Core),
-                None => wasmtime::component::Component::new(&self.wasmtime, component)
-                    .map(Compiled::Foreign),
-            },
-            None => return Err(no_compiler(&manifest)),
+        let open = |sealed| checksummed::open(sealed, &self.compatibility, &digest);
+        let sealed;
+        let code = match code.and_then(open) {
+            Some(code) => code,
+            None => {
+                sealed = self.precompile(component)?;
+                open(&sealed).ok_or_else(|| no_compiler(&manifest))?
+            }
         };
+        let compiled = self.compiled(code);
         let compiled = compiled.map_err(|error| compile_error(&manifest, &error))?;
         self.link(manifest.into(), &compiled)
     }
@@ -179,6 +174,18 @@ impl ReflexEngine {
     }
 }
 
+/// Compiles in an engine of its own, because an engine keeps the compiler's buffers for the next time.
+#[cfg(feature = "compile")]
+fn compile(component: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    crate::compiler::on_own_threads(|| {
+        let engine = wasmtime::Engine::new(&settings()?)?;
+        match super::shell::module(component) {
+            Some(module) => engine.precompile_module(module),
+            None => engine.precompile_component(component),
+        }
+    })
+}
+
 fn no_compiler(manifest: &Manifest) -> Error {
     Error::Component {
         reflex: manifest.name.clone(),
@@ -214,8 +221,7 @@ fn within_address_space(
     Ok((engine, config))
 }
 
-/// Builds an engine for many small instances. Memory mappings are scarce (see [`Usage`]), so it
-/// uses bounds checks instead of guard pages, and no copy-on-write memory images.
+/// Builds an engine for many small instances.
 fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
     let slots = config.instances_max;
     let mut pool = PoolingAllocationConfig::new();
@@ -235,6 +241,14 @@ fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
         // every used slot keeps a 64 KiB Wasm page resident.
         .pagemap_scan(Enabled::Auto)
         .table_keep_resident(TABLE_ELEMENTS_MAX * size_of::<usize>());
+    let mut settings = settings()?;
+    settings.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
+    wasmtime::Engine::new(&settings)
+}
+
+/// Returns the settings that compiled code must match. Memory mappings are scarce (see [`Usage`]), so
+/// it uses bounds checks instead of guard pages, and no copy-on-write memory images.
+fn settings() -> wasmtime::Result<Config> {
     let mut settings = Config::new();
     // An explicit target disables CPU feature detection, so precompiled code is portable.
     settings.target(&target_lexicon::HOST.to_string())?;
@@ -246,7 +260,6 @@ fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
         .epoch_interruption(true)
         .wasm_relaxed_simd(false)
         .max_wasm_stack(STACK_BYTES_MAX)
-        .allocation_strategy(InstanceAllocationStrategy::Pooling(pool))
         .memory_init_cow(false)
         .memory_reservation(SLOT_BYTES as u64)
         .memory_guard_size(0)
@@ -258,7 +271,7 @@ fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
     if cfg!(unix) {
         settings.native_unwind_info(false);
     }
-    wasmtime::Engine::new(&settings)
+    Ok(settings)
 }
 
 #[cfg(test)]

@@ -60,6 +60,7 @@ fn origin(wasm: &[u8], cwasm: &[u8], stamp: &str) -> Origin {
             cwasm,
             stamp,
             path: None,
+            in_place: None,
             is_embedded: false,
         }),
     };
@@ -84,6 +85,72 @@ fn machine_code_from_a_folder_is_mapped_and_survives_a_rebuild() {
     let name = folder.path().file_name().unwrap().to_str().unwrap();
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
     assert!(maps.contains(&format!("{name}/health.cwasm (deleted)")));
+}
+
+/// Copies machine code to memory that is never freed, at `offset` from the start of a page.
+fn leak(cwasm: &[u8], offset: usize) -> &'static [u8] {
+    let memory = vec![0; cwasm.len() + 2 * 4096].leak();
+    let start = memory.as_ptr().align_offset(4096) + offset;
+    let code = &mut memory[start..][..cwasm.len()];
+    code.copy_from_slice(cwasm);
+    code
+}
+
+/// Loads a health decider that may run `code` in place.
+fn load_in_place(wasm: &[u8], code: &'static [u8]) -> Health {
+    let engine = engine();
+    let stamp = Stamp::new(&engine, "health", wasm, code).to_string();
+    let artifact = Artifact {
+        name: "health",
+        wasm,
+        precompiled: Some(Precompiled {
+            cwasm: code,
+            stamp: &stamp,
+            path: None,
+            in_place: Some(code),
+            is_embedded: true,
+        }),
+    };
+    Health::load(&engine, &artifact).unwrap()
+}
+
+#[test]
+fn embedded_code_can_be_loaded_again_while_it_runs_and_afterwards() {
+    let wasm = component("health", TEXT);
+    let cwasm = precompile::compile(&engine(), &wasm).unwrap();
+    for offset in [0, 8] {
+        let code = leak(&cwasm, offset);
+        let first = load_in_place(&wasm, code);
+        let second = load_in_place(&wasm, code);
+        judge(&first, 0).unwrap();
+        assert_eq!(first.origin(), Origin::Precompiled);
+        drop(first);
+        for health in [second, load_in_place(&wasm, code)] {
+            judge(&health, 0).unwrap();
+            assert_eq!(health.origin(), Origin::Precompiled);
+        }
+    }
+}
+
+#[test]
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+fn embedded_code_runs_in_place_where_it_is_not_writable_and_its_traps_are_caught() {
+    let wasm = component("health", TEXT);
+    let code = leak(&precompile::compile(&engine(), &wasm).unwrap(), 0);
+    let health = load_in_place(&wasm, code);
+    let maps = fs::read_to_string("/proc/self/maps").unwrap();
+    let is_within_code = |line: &&str| {
+        let (start, end) = line.split(' ').next().unwrap().split_once('-').unwrap();
+        let addresses = code.as_ptr().addr()..code.as_ptr().addr() + code.len();
+        [start, end]
+            .iter()
+            .all(|hex| addresses.contains(&usize::from_str_radix(hex, 16).unwrap()))
+    };
+    let within = maps.lines().filter(is_within_code);
+    let permissions: Vec<_> = within.map(|line| line.split(' ').nth(1)).collect();
+    assert_eq!(permissions, [Some("r-xp")]);
+    assert_eq!(judge(&health, 3).unwrap_err().code(), "decider-trapped");
+    judge(&health, 0).unwrap();
 }
 
 #[test]
