@@ -13,7 +13,7 @@ const CONNECTIONS: usize = 32;
 /// Number of samples during the load.
 const SAMPLES: u64 = 10;
 
-/// Measures idle and after each tenth of the load.
+/// Measures idle, after each tenth of the load, and idle again.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let requests: u64 = if settings.quick { 10_000 } else { 1_000_000 };
     let agent = Agent::start()?;
@@ -36,12 +36,14 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         let so_far = requests / SAMPLES * part;
         sample(&mut table, &format!("after {so_far} requests"), &mesh);
     }
+    std::thread::sleep(process::UNTIL_PURGED);
+    sample(&mut table, "idle again", &mesh);
     mesh.stop()?;
     let size = std::fs::metadata(binary()?)?.len();
     table.note(format!(
         "Each request creates a task, whose owner the mesh records; {CONNECTIONS} connections. \
          File-backed memory is mostly the binary ({} MiB, including the deciders) and the store. \
-         The last rows should not grow.",
+         The last rows under load should not grow.",
         size >> 20
     ));
     Ok(vec![table])

@@ -41,6 +41,9 @@ fn times(pid: u32, count: usize) -> Option<Duration> {
     Some(Duration::from_secs(1) * ticks / ticks_per_second)
 }
 
+/// How long after its last work a process has returned its freed memory.
+pub const UNTIL_PURGED: Duration = Duration::from_secs(4);
+
 /// Memory of a process, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Memory {

@@ -91,7 +91,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     fleet.change_cards(&running, &mut table)?;
     table.row([
         Cell::text("peak memory with sidecars, MiB"),
-        fleet.peak_memory(),
+        fleet.memory(|memory| memory.peak),
     ]);
     Ok(vec![registration, table])
 }
@@ -109,6 +109,8 @@ impl Fleet {
                 "CPU s",
                 "CPU ms/card",
                 "peak MiB",
+                "then resident MiB",
+                "then anonymous MiB",
             ],
         );
         let few = agents / 20;
@@ -144,7 +146,7 @@ impl Fleet {
         cards: usize,
         took: Duration,
         cpu_before: Option<Duration>,
-    ) -> [Cell; 6] {
+    ) -> [Cell; 8] {
         let cpu = self.cpu_seconds_since(cpu_before);
         [
             Cell::text(from),
@@ -154,7 +156,9 @@ impl Fleet {
             cpu.map_or(Cell::Missing, |cpu| {
                 Cell::Number(cpu * 1e3 / cards as f64, 1)
             }),
-            self.peak_memory(),
+            self.memory(|memory| memory.peak),
+            self.memory(|memory| memory.resident),
+            self.memory(|memory| memory.anonymous),
         ]
     }
 
@@ -294,10 +298,9 @@ impl Fleet {
             .map_or(Cell::Missing, percent)
     }
 
-    /// The peak resident memory since the mesh last started.
-    fn peak_memory(&self) -> Cell {
-        let mebibytes =
-            |memory: process::Memory| Cell::Number(memory.peak as f64 / 1024.0 / 1024.0, 0);
+    /// One figure of the mesh's memory, in MiB. The peak is that since its last start.
+    fn memory(&self, figure: fn(process::Memory) -> u64) -> Cell {
+        let mebibytes = |memory| Cell::Number(figure(memory) as f64 / 1024.0 / 1024.0, 0);
         process::memory(self.mesh.pid()).map_or(Cell::Missing, mebibytes)
     }
 }

@@ -62,10 +62,11 @@ pub fn run(
     let threads = std::thread::available_parallelism()
         .map_or(1, NonZeroUsize::get)
         .min(THREADS_MAX);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
-        .enable_all()
-        .build()?;
+    // Before the memory that held the deciders' files is reused, which would keep it resident.
+    kgents_memory::purge();
+    let runtime = kgents_memory::runtime(
+        tokio::runtime::Builder::new_multi_thread().worker_threads(threads),
+    )?;
     let ended = runtime.block_on(async {
         let mut signals = Signals::install()?;
         let bound = Bound::open(args).await?;
@@ -80,6 +81,8 @@ pub fn run(
             revoked = identity.revoked() => return Err(revoked),
             () = signals.stop() => return Ok(()),
         };
+        // This thread ran the start, and is not a worker of the runtime.
+        kgents_memory::purge();
         ready(&sidecar.wiring.listening);
         let ended = tokio::select! {
             is_hurried = sidecar.serve(args, &mut signals) => Ok(is_hurried),

@@ -32,10 +32,8 @@ pub fn run(args: ControllerArgs, context: &Context, verbosity: u8) -> anyhow::Re
         spinkube: args.spinkube,
         adapters: kgents_mesh::reflexes::HTTP_ADAPTERS,
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()?;
+    let runtime =
+        kgents_memory::runtime(tokio::runtime::Builder::new_multi_thread().worker_threads(2))?;
     let ended = runtime.block_on(async {
         let client = kgents_kubernetes_api::connect(None).await;
         let client = client.map_err(Failure::from)?;

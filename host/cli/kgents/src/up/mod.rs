@@ -42,9 +42,7 @@ pub const POD_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<ExitCode> {
     logs::start(args.log, config.verbosity, output.error_style.is_coloured());
     warn_of_unused_options(args, &config);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
+    let runtime = kgents_memory::runtime(&mut tokio::runtime::Builder::new_multi_thread())?;
     let stopped = runtime.block_on(serve_with_suite(&config, args, output));
     runtime.shutdown_timeout(Duration::from_secs(1));
     // All state is flushed and the process is exiting. Dropping would wait for a training run.
@@ -181,9 +179,8 @@ async fn serve_until_stopped(
         () = &mut signal, if !was_standby => return Ok(None),
         mesh = Mesh::promote(standby) => mesh.map_err(not_started)?,
     };
-    // The allocator purges freed memory only during later use, so an idle mesh would keep what
-    // its start needed.
-    mimalloc::collect(true);
+    // This thread ran the start, and is not a worker of the runtime.
+    kgents_memory::purge();
     let failed = async {
         if !is_announced {
             announcer.leader(&mesh, suite.as_mut()).await?;
