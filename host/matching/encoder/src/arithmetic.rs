@@ -62,6 +62,18 @@ fn max(mut lanes: [f32; LANES]) -> f32 {
     lanes[0]
 }
 
+/// Returns the largest absolute value, ignoring NaN.
+#[inline(always)]
+pub(crate) fn largest_magnitude(values: &[f32; DIMENSIONS]) -> f32 {
+    let mut lanes = [0.0f32; LANES];
+    for block in values.as_chunks::<LANES>().0 {
+        for (lane, value) in lanes.iter_mut().zip(block) {
+            *lane = larger(*lane, value.abs());
+        }
+    }
+    max(lanes)
+}
+
 /// eˣ to 2 units in the last place, for x up to 88; anything below -87 counts as -87.
 /// Source: the degree-6 polynomial of Cephes' `expf`.
 #[inline(always)]

@@ -6,7 +6,7 @@
 use crate::DIMENSIONS;
 use crate::arithmetic::{add_and_normalise, gelu, normalise, quantise, to_unit};
 use crate::attention::Attention;
-use crate::kernel::{Kernel, Pair, Panels, Work};
+use crate::kernel::{Kernel, Pair, Panels};
 use crate::model::{Dense, Layer, Model, Norm, PANEL};
 use crate::vector::Embedding;
 use crate::words::Word;
@@ -36,12 +36,16 @@ impl Model {
         texts: &[Vec<Word>],
         scratch: &mut Scratch,
     ) -> Vec<Embedding> {
-        kernel.run(Pass {
+        let pass = Pass {
             model: self,
             kernel,
             texts,
             scratch,
-        })
+        };
+        kernel.run(
+            #[inline(always)]
+            || pass.compute(),
+        )
     }
 }
 
@@ -53,9 +57,7 @@ struct Pass<'a> {
     scratch: &'a mut Scratch,
 }
 
-impl Work for Pass<'_> {
-    type Output = Vec<Embedding>;
-
+impl Pass<'_> {
     #[inline(always)]
     fn compute(mut self) -> Vec<Embedding> {
         let rows: usize = self.texts.iter().map(Vec::len).sum();
@@ -67,9 +69,7 @@ impl Work for Pass<'_> {
         }
         pool(self.texts, &self.scratch.hidden)
     }
-}
 
-impl Pass<'_> {
     /// Computes the input rows: the normalised sum of word, position and type embeddings.
     #[inline(always)]
     fn embed(&mut self) {

@@ -11,6 +11,7 @@ use std::arch::x86_64::{
     _mm_unpacklo_epi8, _mm256_add_epi32, _mm256_cvtepi8_epi16, _mm256_madd_epi16,
     _mm256_set1_epi32, _mm256_setzero_si256, _mm256_storeu_si256,
 };
+use std::sync::LazyLock;
 
 #[cfg(target_arch = "x86_64")]
 mod avx512;
@@ -93,10 +94,9 @@ impl Kernel {
     /// The fastest kernel of this processor.
     #[must_use]
     pub fn best() -> Kernel {
-        Kernel::available()
-            .first()
-            .copied()
-            .unwrap_or(Kernel::PORTABLE)
+        static BEST: LazyLock<Option<Kernel>> =
+            LazyLock::new(|| Kernel::available().into_iter().next());
+        BEST.unwrap_or(Kernel::PORTABLE)
     }
 
     /// `avx512`, `avx2`, `sse2`, `neon` or `portable`.
@@ -115,8 +115,9 @@ impl Kernel {
         }
     }
 
-    /// Does `work` as compiled for this kernel's instructions.
-    pub(crate) fn run<W: Work>(self, work: W) -> W::Output {
+    /// Does `work` as compiled for this kernel's instructions. The closure and its callees must be
+    /// `#[inline(always)]`, or they are compiled for the baseline instructions.
+    pub(crate) fn run<T>(self, work: impl FnOnce() -> T) -> T {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
             // SAFETY: a `Kernel` of AVX-512 is only made where these features were detected.
@@ -124,7 +125,7 @@ impl Kernel {
             #[cfg(target_arch = "x86_64")]
             // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
             Instructions::Avx2 => unsafe { with_avx2(work) },
-            _ => work.compute(),
+            _ => work(),
         }
     }
 
@@ -183,25 +184,16 @@ impl Kernel {
     }
 }
 
-/// A computation that is compiled once per instruction set. It is a trait because a closure
-/// cannot be marked `#[inline(always)]`. Its callees need that attribute too.
-pub(crate) trait Work {
-    /// The result of the computation.
-    type Output;
-    /// Runs the computation. Implementations must be `#[inline(always)]`.
-    fn compute(self) -> Self::Output;
-}
-
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
-fn with_avx2<W: Work>(work: W) -> W::Output {
-    work.compute()
+fn with_avx2<T>(work: impl FnOnce() -> T) -> T {
+    work()
 }
 
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn with_avx512<W: Work>(work: W) -> W::Output {
-    work.compute()
+fn with_avx512<T>(work: impl FnOnce() -> T) -> T {
+    work()
 }
 
 /// Returns the tile height that splits `rows` into the fewest, most even tiles.

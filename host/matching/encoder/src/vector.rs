@@ -1,8 +1,9 @@
 //! Float and int8 sentence vectors, and the portable scan over them.
 
 use crate::DIMENSIONS;
-use crate::arithmetic::to_unit;
+use crate::arithmetic::{largest_magnitude, to_unit};
 use crate::error::Error;
+use crate::kernel::Kernel;
 use std::sync::Arc;
 
 /// Largest magnitude of a stored value.
@@ -67,9 +68,7 @@ impl Embedding {
     /// # Errors
     /// [`Error::Vector`] if all values are zero or any is not finite.
     pub fn normalised(values: &[f32; DIMENSIONS]) -> Result<Embedding, Error> {
-        let largest = values
-            .iter()
-            .fold(0.0f32, |max, value| max.max(value.abs()));
+        let largest = largest_magnitude(values);
         if largest == 0.0 || values.iter().any(|value| !value.is_finite()) {
             return Err(Error::Vector {
                 problem: "is zero or not finite, so it has no direction",
@@ -117,8 +116,10 @@ impl Quantized {
     /// Cosine similarity with another stored vector.
     #[must_use]
     pub fn cosine(&self, other: &Quantized) -> f32 {
-        let pairs = self.values.iter().zip(&other.values);
-        let steps: i32 = pairs.map(|(a, b)| i32::from(*a) * i32::from(*b)).sum();
+        let steps = Kernel::best().run(
+            #[inline(always)]
+            || dot(&self.values, &other.values),
+        );
         steps as f32 * self.scale * other.scale
     }
 
@@ -162,10 +163,20 @@ impl Quantized {
     }
 }
 
+/// The exact dot product of two stored vectors.
+#[inline(always)]
+fn dot(left: &[i8; DIMENSIONS], right: &[i8; DIMENSIONS]) -> i32 {
+    let mut sum = 0i32;
+    for (left, right) in left.iter().zip(right) {
+        sum = sum.wrapping_add(i32::from(*left) * i32::from(*right));
+    }
+    sum
+}
+
 /// Returns the scale that gives `values` unit length; `None` for zeros. The sum is exact, so
 /// the result is the same on every CPU.
 fn unit_scale(values: &[i8; DIMENSIONS]) -> Option<f32> {
-    let squares: i32 = values.iter().map(|value| i32::from(*value).pow(2)).sum();
+    let squares = dot(values, values);
     (squares > 0).then(|| 1.0 / (squares as f32).sqrt())
 }
 
@@ -179,12 +190,18 @@ pub fn quantize(embedding: &Embedding) -> Quantized {
 
 /// Scales the values so that the largest magnitude is `limit`.
 pub(crate) fn steps(embedding: &Embedding, limit: f32) -> [f32; DIMENSIONS] {
-    let values = embedding.values();
-    let largest = values
-        .iter()
-        .fold(0.0f32, |max, value| max.max(value.abs()));
-    let inverse = if largest > 0.0 { limit / largest } else { 0.0 };
-    values.map(|value| (value * inverse).round().clamp(-limit, limit))
+    let mut values = *embedding.values();
+    Kernel::best().run(
+        #[inline(always)]
+        || {
+            let largest = largest_magnitude(&values);
+            let inverse = if largest > 0.0 { limit / largest } else { 0.0 };
+            for value in &mut values {
+                *value = (*value * inverse).round().clamp(-limit, limit);
+            }
+        },
+    );
+    values
 }
 
 /// The inputs and output of a scan over vectors.

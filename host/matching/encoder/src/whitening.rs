@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use crate::DIMENSIONS;
 use crate::arithmetic::{dot, to_unit};
+use crate::kernel::Kernel;
 use crate::pinned::{MULTILINGUAL, Pinned};
 use crate::vector::{Embedding, Quantized};
 
@@ -91,7 +92,10 @@ impl Whitening {
     }
 
     fn apply(&self, mut vector: Vector) -> Embedding {
-        remove(&mut vector, &self.directions);
+        Kernel::best().run(
+            #[inline(always)]
+            || remove(&mut vector, &self.directions),
+        );
         to_unit(&mut vector);
         Embedding::from_unit(vector)
     }
@@ -174,6 +178,7 @@ fn principal_axes(covariance: &[Vector]) -> Vec<Vector> {
 }
 
 /// Subtracts the projection on each direction, scaled by the direction's squared length.
+#[inline(always)]
 fn remove(vector: &mut Vector, directions: &[Vector]) {
     for direction in directions {
         let along = dot(vector, direction);
@@ -189,6 +194,7 @@ fn product(matrix: &[Vector], vector: &Vector) -> Vector {
     product
 }
 
+#[inline(always)]
 fn add(sum: &mut Vector, term: &Vector, factor: f32) {
     for (sum, term) in sum.iter_mut().zip(term) {
         *sum += term * factor;

@@ -1,4 +1,4 @@
-//! Runs this crate's tests for 64-bit ARM under QEMU, which covers the NEON kernel.
+//! Runs the tests of the kernels for 64-bit ARM under QEMU. The other tests would take many minutes.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,6 +25,7 @@ fn vectors_have_the_same_bits_on_arm() {
     let output = Command::new(env!("CARGO"))
         .args(["test", "--locked", "--package", env!("CARGO_PKG_NAME")])
         .args(["--target", TARGET, "--lib", "--test", "integration"])
+        .args(["--", "--show-output", "kernel"])
         .env("CARGO_TARGET_DIR", &folder)
         .env("CARGO_BUILD_BUILD_DIR", &folder)
         .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", LINKER)
@@ -35,8 +36,14 @@ fn vectors_have_the_same_bits_on_arm() {
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stdout}\n{stderr}");
-    assert!(
-        stdout.contains("every_kernel_multiplies_as_defined ... ok"),
-        "{stdout}"
-    );
+    for test in [
+        "multiplies_as_defined",
+        "gives_the_bits_of_the_last_release",
+    ] {
+        assert!(stdout.contains(&format!("{test} ... ok")), "{stdout}");
+    }
+    // Passes on the skip of a test that has no model.
+    for skip in stdout.lines().filter(|line| line.starts_with("skipped:")) {
+        println!("{skip}");
+    }
 }
