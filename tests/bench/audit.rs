@@ -1,5 +1,7 @@
 //! Audit log benchmarks: durable records per second against a bare append-and-sync loop, CPU per
-//! append, and verification speed.
+//! append, verification speed, and the size of a finished segment.
+
+mod compression;
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -60,7 +62,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
             if settings.quick { 4 } else { 40 }
         )?
     ));
-    Ok(vec![durable, trail])
+    Ok(vec![durable, trail, compression::run(settings)?])
 }
 
 /// The baseline: times sequential writes to a plain file, with one sync for each record.

@@ -1,5 +1,6 @@
 //! State in PostgreSQL, against a real server. `cargo xtask test replicas` runs the ignored tests.
 
+mod compression;
 mod configuration;
 mod failover;
 mod faults;

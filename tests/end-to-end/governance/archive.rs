@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Mesh, Setup, until};
 
+use super::compression::{SEALING, plain, until_compressed};
 use super::{assert_has, setup};
 
 const KEYS: [(&str, &str); 2] = [("ACCESS_KEY_ID", "test"), ("SECRET_ACCESS_KEY", "test")];
@@ -105,4 +106,22 @@ fn the_archive_uses_neither_plaintext_nor_instance_metadata_unasked() {
         assert_has(ran.stdout + ran.stderr.as_str(), expected);
     }
     assert!(server.received().is_empty());
+}
+
+#[test]
+fn the_archive_gets_a_compressed_segment_as_it_was_written() {
+    let _folder = kgents_tests::keep_state_in_folder();
+    let bucket = bucket(None);
+    let mut mesh = Mesh::with(Setup {
+        yaml: format!("audit: {{ {SEALING} }}"),
+        ..archive_setup(&bucket, &KEYS)
+    });
+    until_compressed(&mesh);
+    mesh.write("mesh.yaml", &archive_setup(&bucket, &KEYS).yaml);
+    mesh.restart();
+    let upload = until("the first segment's upload", || {
+        let mut requests = bucket.received().into_iter();
+        requests.find(|request| request.method == "PUT" && request.path.ends_with("0.log"))
+    });
+    assert_eq!(upload.body, String::from_utf8_lossy(&plain(&mesh, 0)));
 }

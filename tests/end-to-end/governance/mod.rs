@@ -3,6 +3,7 @@
 mod anomalies;
 mod archive;
 mod breakdown;
+pub mod compression;
 mod erasure;
 mod expiry;
 pub mod inference;

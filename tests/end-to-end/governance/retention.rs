@@ -1,27 +1,21 @@
 //! Retention and legal holds.
 
+use kgents_audit::Trail;
 use kgents_tests::{Mesh, until};
 
 use super::{assert_has, report, setup};
 
 /// The numbers of the segments that still have their records.
 pub fn segments(mesh: &Mesh) -> Vec<u64> {
-    let paths = std::fs::read_dir(mesh.data().join("audit"))
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    let has_records = |path: &std::path::PathBuf| {
-        std::fs::read(path)
-            .is_ok_and(|bytes| memchr::memmem::find(&bytes, b"AgentAuditEvent").is_some())
+    let trail = Trail::from(&mesh.data().join("audit"));
+    let has_records = |name: &String| {
+        let bytes = trail.read_file(name, 0..u64::MAX);
+        bytes.is_ok_and(|bytes| memchr::memmem::find(&bytes, b"AgentAuditEvent").is_some())
     };
-    paths
+    let names = trail.disk().list().unwrap().into_iter();
+    names
         .filter(has_records)
-        .filter_map(|path| {
-            path.file_name()?
-                .to_str()?
-                .strip_suffix(".log")?
-                .parse()
-                .ok()
-        })
+        .filter_map(|name| name.strip_suffix(".log")?.parse().ok())
         .collect()
 }
 

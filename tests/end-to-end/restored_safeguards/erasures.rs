@@ -214,7 +214,7 @@ fn all_feedback_is_deleted_if_the_restored_log_cannot_say_which_was_erased() {
     mesh.stop();
     restore(&mesh, "mesh.tar");
     let segment = mesh.data().join("audit/00000000000000000000.log");
-    let mut bytes = fs::read(&segment).unwrap();
+    let mut bytes = crate::governance::compression::plain(&mesh, 0);
     let at = memchr::memmem::find(&bytes, b"AgentAuditEvent").unwrap();
     bytes[at] = b'X';
     fs::write(segment, bytes).unwrap();

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::disk::{Disk, read_all};
+use crate::compression::SegmentFile;
+use crate::disk::{Disk, FileId, read_all};
 use crate::error::{Damage, Error, Failure};
 use crate::scan::later_marker;
-use crate::segment::{Header, HeaderFault, Part, file_name, parse_name};
+use crate::segment::{Header, HeaderFault, Part, file_name, is_temporary, parse_name};
 
 /// One segment of the log.
 #[derive(Clone, Debug)]
@@ -16,13 +17,15 @@ pub(crate) struct Link {
     pub(crate) start: u64,
     /// Its valid length; `None` for the last segment, which extends to the end of its file.
     pub(crate) end: Option<u64>,
+    /// The identity of its file; `None` if that is compressed.
+    pub(crate) plain_file: Option<FileId>,
 }
 
 /// The log's segments in order.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
     pub(crate) links: Vec<Link>,
-    /// Files of segments that never held an acknowledged record.
+    /// Files of segments that never held an acknowledged record, and unfinished replacements.
     pub(crate) orphans: Vec<String>,
     /// The next unused segment number.
     pub(crate) next_number: u64,
@@ -34,12 +37,32 @@ pub(crate) struct Chain {
 /// predecessor. Any other segment is an orphan: its creation was interrupted, or it was abandoned
 /// after a failed write.
 pub(crate) fn load(disk: &dyn Disk) -> Result<Chain, Error> {
+    let mut suspect = None;
+    loop {
+        let chain = load_listed(disk)?;
+        let Some(last) = chain.links.last().filter(|last| last.plain_file.is_none()) else {
+            return Ok(chain);
+        };
+        // The writer may have begun its successor after the listing, so look once more.
+        if suspect.replace(last.number) == Some(last.number) {
+            let why = "the segment is compressed, but the segment after it is missing".to_owned();
+            let name = file_name(last.number, Part::Log);
+            return Err(damage(name, last.header.first, 0, why));
+        }
+    }
+}
+
+fn load_listed(disk: &dyn Disk) -> Result<Chain, Error> {
     let names = disk.list();
     let names = names.map_err(|error| Failure::new("list", &disk.place(), error))?;
     let files: BTreeSet<(u64, Part)> = names.iter().filter_map(|name| parse_name(name)).collect();
     let last = files.last().map(|(number, _)| *number);
     let mut chain = Chain {
         next_number: last.map_or(0, |number| number.saturating_add(1)),
+        orphans: names
+            .into_iter()
+            .filter(|name| is_temporary(name))
+            .collect(),
         ..Chain::default()
     };
     let numbers = files.iter().filter(|(_, part)| *part == Part::Log);
@@ -67,23 +90,24 @@ fn read_last_segment(disk: &dyn Disk, number: u64) -> Result<Option<Link>, Error
         let name = name.clone();
         move |error| Failure::new(operation, &name, error)
     };
-    let file = match disk.open(&name) {
+    let file = match SegmentFile::open(disk, &name) {
         // The writing process may have just removed it.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(fail("open"))?,
     };
-    match Header::read(&*file, number) {
+    match Header::read(&file, number) {
         Ok((header, start)) => Ok(Some(Link {
             number,
             header,
             start,
             end: None,
+            plain_file: file.plain_file().map_err(fail("read"))?,
         })),
         Err(HeaderFault::Disk(error)) => Err(fail("read")(error).into()),
         // The header is durable before the first group is written, so no marker can follow a
         // torn header.
         Err(HeaderFault::Bad(why)) => {
-            match later_marker(&*file, number, 0).map_err(fail("read"))? {
+            match later_marker(&file, number, 0).map_err(fail("read"))? {
                 None => Ok(None),
                 Some(_) => Err(damage(name, 0, 0, why)),
             }
@@ -117,14 +141,14 @@ fn follow_predecessors(disk: &dyn Disk, last: Link, chain: &mut Chain) -> Result
 
 fn predecessor(disk: &dyn Disk, number: u64, bytes: u64, next_first: u64) -> Result<Link, Error> {
     let name = file_name(number, Part::Log);
-    let file = match disk.open(&name) {
+    let file = match SegmentFile::open(disk, &name) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let why = format!("the segment before record {next_first} is missing");
             return Err(damage(name, next_first, 0, why));
         }
         opened => opened.map_err(|error| Failure::new("open", &name, error))?,
     };
-    let (header, start) = match Header::read(&*file, number) {
+    let (header, start) = match Header::read(&file, number) {
         Ok(read) => read,
         Err(HeaderFault::Disk(error)) => return Err(Failure::new("read", &name, error).into()),
         Err(HeaderFault::Bad(why)) => return Err(damage(name, next_first, 0, why)),
@@ -133,11 +157,13 @@ fn predecessor(disk: &dyn Disk, number: u64, bytes: u64, next_first: u64) -> Res
         let why = "the next segment's header places this segment's end before its start".to_owned();
         return Err(damage(name, header.first, 0, why));
     }
+    let plain_file = file.plain_file();
     Ok(Link {
         number,
         header,
         start,
         end: Some(bytes),
+        plain_file: plain_file.map_err(|error| Failure::new("read", &name, error))?,
     })
 }
 

@@ -2,10 +2,11 @@
 
 use std::io;
 
-use crate::disk::Disk;
+use crate::compression::{SegmentFile, is_compressed};
+use crate::disk::{Disk, read_exactly};
 use crate::error::{Error, Failure};
 use crate::replay::Span;
-use crate::segment::{Part, file_name};
+use crate::segment::{Part, file_name, temporary_name};
 
 /// Empties the sealed segments whose records all lie before `index`. Returns the index of the
 /// first record that is still there.
@@ -27,15 +28,12 @@ pub(crate) fn before(disk: &dyn Disk, spans: &[Span], index: u64) -> Result<u64,
 fn empty(disk: &dyn Disk, span: &Span, may_empty: bool) -> io::Result<bool> {
     let name = file_name(span.number, Part::Log);
     let file = disk.open(&name)?;
-    let is_empty = file.length()? <= span.start;
+    let is_empty = file.length()? <= span.start && !is_compressed(&*file)?;
     if is_empty || !may_empty {
         return Ok(is_empty);
     }
-    let mut header = vec![0; usize::try_from(span.start).map_err(io::Error::other)?];
-    if file.read(0, &mut header)? < header.len() {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    let temporary = format!("{name}.new");
+    let header = read_exactly(&SegmentFile::open(disk, &name)?, 0..span.start)?;
+    let temporary = temporary_name(span.number);
     // Remove any leftover file, since `create` fails if one exists.
     let _ = disk.remove(&temporary);
     let mut emptied = disk.create(&temporary)?;

@@ -5,6 +5,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -249,6 +250,34 @@ pub(crate) fn read_all(file: &dyn DiskFile, mut offset: u64) -> io::Result<Vec<u
         bytes.extend_from_slice(chunk.get(..read).unwrap_or_default());
         offset = offset.saturating_add(read as u64);
     }
+}
+
+/// Reads `limit` bytes from `offset` on, or fewer at the end of the file. Memory grows with the bytes
+/// that are there, so `limit` may come from a damaged file.
+pub(crate) fn read_up_to(file: &dyn DiskFile, offset: u64, limit: usize) -> io::Result<Vec<u8>> {
+    const STEP_BYTES: usize = 1 << 20;
+    let mut bytes = Vec::new();
+    let mut filled = 0;
+    while filled < limit {
+        bytes.resize(limit.min(filled.saturating_add(STEP_BYTES)), 0);
+        let rest = bytes.get_mut(filled..).unwrap_or_default();
+        match file.read(offset.saturating_add(filled as u64), rest)? {
+            0 => break,
+            read => filled = filled.saturating_add(read),
+        }
+    }
+    bytes.truncate(filled);
+    Ok(bytes)
+}
+
+/// Reads a range of a file. Fails with `UnexpectedEof` if the file ends first.
+pub(crate) fn read_exactly(file: &dyn DiskFile, range: Range<u64>) -> io::Result<Vec<u8>> {
+    let count = usize::try_from(range.end.saturating_sub(range.start)).map_err(io::Error::other)?;
+    let bytes = read_up_to(file, range.start, count)?;
+    if bytes.len() < count {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(bytes)
 }
 
 /// Creates or replaces a file atomically and durably.

@@ -8,7 +8,7 @@
 //!
 //! In reading order:
 //! - [`event`], [`groups`] and [`record`]: the entries;
-//! - [`frame`] and [`segment`]: the file format;
+//! - [`frame`], [`segment`] and [`compression`]: the file format;
 //! - [`merkle`], [`note`], [`keys`] and [`keyring`]: hashing, signing and key rotation;
 //! - [`disk`], `store`, `queue` and [`log`]: the write path;
 //! - `recovery`, [`replay`](mod@replay), [`Trail`], [`verify`](mod@verify) and `unsigned`: reading
@@ -29,7 +29,7 @@
 //! - A plain hash of a short text can be guessed, so inputs are recorded as keyed hashes.
 //! - Routing history is a separate log: it needs scores, may lose a moment, and expires.
 //! - Records are JSON: a sync costs far more than encoding, and a damaged file stays readable
-//!   with `jq`.
+//!   with `jq`, after `zstdcat` if it is compressed.
 //! - An intent waits up to 2 ms to share the sync of its outcome. A group wakes one waiter,
 //!   which wakes the rest, because a wake from outside the runtime is a system call.
 //! - Under load a group waits for the calls in flight, also for up to 2 ms. The sync is most of
@@ -41,6 +41,7 @@
 pub mod calls;
 mod chain;
 mod closed;
+pub mod compression;
 pub mod config;
 pub mod consistency;
 mod derived_file;
@@ -89,6 +90,7 @@ pub mod witness;
 mod writer;
 
 pub use closed::ClosedLog;
+pub use compression::SegmentFile;
 pub use config::{Clock, Config};
 pub use disk::{Disk, DiskFile, FsDisk};
 pub use error::{Damage, Error, Failure};

@@ -2,15 +2,17 @@
 
 use std::cell::Cell;
 use std::future::Future;
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kgents_storage_api::Documents;
 
+use crate::compression::{self, Compressed};
 use crate::config::Config;
 use crate::disk::Disk;
-use crate::error::Error;
+use crate::error::{Error, Failure};
 use crate::frame;
 use crate::keyring::{Keyring, SharedSigning};
 use crate::keys::{self, Keys, NEXT_SIGNER_FILE};
@@ -50,6 +52,8 @@ struct Inner {
     seal: Arc<AtomicBool>,
     recent: Arc<Recent>,
     first_kept: AtomicU64,
+    /// Held while finished segments are replaced, so that a compression cannot undo a deletion.
+    replacing: Mutex<()>,
     writer: Writer,
 }
 
@@ -92,6 +96,7 @@ impl Log {
             seal,
             recent,
             first_kept: first_kept.into(),
+            replacing: Mutex::default(),
             writer,
         };
         let log = Self {
@@ -115,7 +120,7 @@ impl Log {
     pub fn append_measured(&self, record: Record) -> Result<(Position, usize), Error> {
         let mut framed = FRAME.take();
         frame::encode_in_place(&record, &mut framed)?;
-        let (index, group) = self.inner.shared.append(&framed, record)?;
+        let (index, group) = self.inner.shared.append(&framed, record, arrival)?;
         let bytes = framed.len();
         if framed.capacity() <= FRAME_BYTES_KEPT {
             FRAME.set(framed);
@@ -181,6 +186,7 @@ impl Log {
     /// Deletes the segments that end before `index`, and returns the first remaining index. The
     /// log stays writable, but no longer passes [`verify`](fn@crate::verify). Blocks.
     pub fn discard_before(&self, index: u64) -> Result<u64, Error> {
+        let _replacing = self.lock_finished_segments();
         let spans = self.inner.spans.lock();
         let spans = spans.unwrap_or_else(PoisonError::into_inner).clone();
         let first = crate::discard::before(&*self.inner.disk, &spans, index)?;
@@ -192,6 +198,41 @@ impl Log {
                 .remove(&file_name(span.number, Part::Leaves));
         }
         Ok(first)
+    }
+
+    /// Replaces a finished segment with its [compressed](compression) form, which may take up to
+    /// `room_bytes`. Returns `None` if the segment is active, compressed or without records. Blocks
+    /// the caller and expiry, but not the writer.
+    ///
+    /// # Errors
+    /// [`Error::DiskFull`] if there is too little room, otherwise [`Error::DiskFailed`], also if the
+    /// log is closed meanwhile. The segment is then whole, in one form or the other.
+    pub fn compress(&self, segment: u64, room_bytes: u64) -> Result<Option<Compressed>, Error> {
+        let _replacing = self.lock_finished_segments();
+        let spans = self.inner.spans.lock();
+        let spans = spans.unwrap_or_else(PoisonError::into_inner);
+        let mut finished = spans.iter().rev().skip(1);
+        let span = finished.find(|span| span.number == segment).copied();
+        drop(spans);
+        let Some(span) = span else {
+            return Ok(None);
+        };
+        let may_write = |bytes| {
+            if self.inner.shared.ended().is_some() {
+                Err(std::io::Error::other(Error::Closed))
+            } else if bytes > room_bytes {
+                Err(ErrorKind::StorageFull.into())
+            } else {
+                Ok(())
+            }
+        };
+        compression::compress(self.disk(), &span, may_write)
+            .map_err(|error| Failure::new("compress", &file_name(segment, Part::Log), error).into())
+    }
+
+    pub(crate) fn lock_finished_segments(&self) -> MutexGuard<'_, ()> {
+        let replacing = self.inner.replacing.lock();
+        replacing.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The segments that have not expired, oldest first.
@@ -230,6 +271,7 @@ impl Log {
     /// Deletes the records before `index`, which must be the first of a segment. The remaining
     /// records stay verifiable. Blocks.
     pub fn expire_before(&self, index: u64) -> Result<(), Error> {
+        let _replacing = self.lock_finished_segments();
         let spans = self
             .inner
             .spans
@@ -324,6 +366,12 @@ impl Log {
     #[must_use]
     pub fn disk(&self) -> &dyn Disk {
         &*self.inner.disk
+    }
+
+    /// Returns the log's files, for reading.
+    #[must_use]
+    pub fn trail(&self) -> crate::Trail {
+        Arc::clone(&self.inner.disk).into()
     }
 
     /// The keyed hash of an input, for `spec.action.input_hash`.

@@ -200,7 +200,7 @@ impl LastSegment {
     fn read(
         &mut self,
         last: &Link,
-        mut scan: Scan,
+        mut scan: Scan<'_>,
         leaves: &Leaves,
         unproved: u64,
     ) -> Result<(), Error> {

@@ -6,7 +6,8 @@ mod parallel;
 use std::sync::Arc;
 
 use crate::chain::{self, Link};
-use crate::disk::Disk;
+use crate::compression::SegmentFile;
+use crate::disk::{Disk, FileId};
 use crate::error::{Damage, Error, Failure};
 use crate::integrity::RecordView;
 use crate::position::Position;
@@ -23,6 +24,8 @@ pub(crate) struct Span {
     pub(crate) start: u64,
     /// `u64::MAX` means up to the last complete record.
     pub(crate) end: u64,
+    /// A file that is known to be plain, which saves its readers a look at the first bytes.
+    pub(crate) plain_file: Option<FileId>,
 }
 
 impl Span {
@@ -32,6 +35,7 @@ impl Span {
             first: link.header.first,
             start: link.start,
             end: link.end.unwrap_or(u64::MAX),
+            plain_file: link.plain_file,
         }
     }
 }
@@ -75,7 +79,7 @@ pub struct Replay {
     disk: Arc<dyn Disk>,
     /// The remaining spans, in reverse order.
     spans: Vec<Span>,
-    scan: Option<(Span, Scan)>,
+    scan: Option<(Span, Scan<'static>)>,
     from: u64,
     returned_bytes: usize,
 }
@@ -140,10 +144,10 @@ impl Replay {
                     return Ok(None);
                 };
                 let name = file_name(span.number, Part::Log);
-                let file = self.disk.open(&name);
+                let file = SegmentFile::open_known(Arc::clone(&self.disk), &name, span.plain_file);
                 let file = file.map_err(|error| Failure::new("open", &name, error))?;
                 let end = (span.end != u64::MAX).then_some(span.end);
-                let scan = Scan::new(file, span.number, span.first, span.start, end);
+                let scan = Scan::new(Box::new(file), span.number, span.first, span.start, end);
                 self.scan = Some((span, scan));
                 continue;
             };

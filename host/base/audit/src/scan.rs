@@ -37,8 +37,8 @@ pub(crate) struct Bad {
 }
 
 /// A cursor over one segment's frames.
-pub(crate) struct Scan {
-    file: Box<dyn DiskFile>,
+pub(crate) struct Scan<'a> {
+    file: Box<dyn DiskFile + 'a>,
     segment: u64,
     /// Index of the next record.
     index: u64,
@@ -51,11 +51,11 @@ pub(crate) struct Scan {
     chunk: Vec<u8>,
 }
 
-impl Scan {
+impl<'a> Scan<'a> {
     /// Scans from byte `start`, the offset of record `first` or its marker, to byte `end` or the
     /// end of the file.
     pub(crate) fn new(
-        file: Box<dyn DiskFile>,
+        file: Box<dyn DiskFile + 'a>,
         segment: u64,
         first: u64,
         start: u64,

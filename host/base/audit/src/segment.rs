@@ -5,9 +5,11 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, read_up_to};
 use crate::frame::{self, Decoded};
 use crate::merkle::{Tree, from_hex, to_hex};
+
+const TEMPORARY_SUFFIX: &str = ".new";
 
 /// The kinds of file that make up a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,7 +23,8 @@ pub enum Part {
 }
 
 impl Part {
-    const ALL: [Self; 3] = [Self::Log, Self::Leaves, Self::Heads];
+    /// Every kind.
+    pub const ALL: [Self; 3] = [Self::Log, Self::Leaves, Self::Heads];
 
     fn suffix(self) -> &'static str {
         match self {
@@ -36,6 +39,17 @@ impl Part {
 #[must_use]
 pub fn file_name(number: u64, part: Part) -> String {
     format!("{number:020}{}", part.suffix())
+}
+
+/// The name under which the replacement of a segment's records is written.
+pub(crate) fn temporary_name(number: u64) -> String {
+    format!("{}{TEMPORARY_SUFFIX}", file_name(number, Part::Log))
+}
+
+/// Whether `name` is a [`temporary_name`].
+pub(crate) fn is_temporary(name: &str) -> bool {
+    let segment = name.strip_suffix(TEMPORARY_SUFFIX);
+    segment.and_then(parse_name).is_some()
 }
 
 /// Parses a segment file's name into its number and part. Returns `None` for other names.
@@ -129,9 +143,11 @@ impl Header {
     /// Reads the header of segment `number`, and returns it with its size in bytes.
     pub fn read(file: &dyn DiskFile, number: u64) -> Result<(Self, u64), HeaderFault> {
         let bad = |why: &str| Err(HeaderFault::Bad(why.to_owned()));
-        let mut bytes = read_up_to(file, 4096)?;
+        // Read nothing beyond the header, which has its own frame in a compressed segment.
+        let read = |count| read_up_to(file, 0, count).map_err(HeaderFault::Disk);
+        let mut bytes = read(frame::PREFIX_BYTES)?;
         if let Decoded::Incomplete(needed) = frame::decode(&bytes) {
-            bytes = read_up_to(file, needed)?;
+            bytes = read(needed)?;
         }
         let json = match frame::decode(&bytes) {
             Decoded::Header(json) => json,
@@ -151,21 +167,6 @@ impl Header {
         let start = json.len().saturating_add(frame::PREFIX_BYTES);
         Ok((header, start as u64))
     }
-}
-
-fn read_up_to(file: &dyn DiskFile, limit: usize) -> Result<Vec<u8>, HeaderFault> {
-    let available = file.length().map_err(HeaderFault::Disk)?;
-    let limit = usize::try_from(available).unwrap_or(usize::MAX).min(limit);
-    let mut bytes = vec![0; limit];
-    let mut filled = 0;
-    while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
-        match file.read(filled as u64, rest).map_err(HeaderFault::Disk)? {
-            0 => break,
-            read => filled = filled.saturating_add(read),
-        }
-    }
-    bytes.truncate(filled);
-    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -336,6 +336,7 @@ fn create_files(disk: &dyn Disk, header: &Header) -> Result<(Current, Span), Fai
         first: header.first,
         start: durable,
         end: durable,
+        plain_file: Some(id),
     };
     Ok((current, span))
 }

@@ -22,7 +22,7 @@ use crate::scan::{Bad, Scan, later_marker};
 
 /// Returns whether the invalid frame `bad` in the last segment is a torn write. `signed` is the
 /// number of records that heads cover.
-pub(crate) fn is_torn(scan: &Scan, segment: u64, bad: &Bad, signed: u64) -> io::Result<bool> {
+pub(crate) fn is_torn(scan: &Scan<'_>, segment: u64, bad: &Bad, signed: u64) -> io::Result<bool> {
     if !bad.may_be_torn || bad.index < signed {
         return Ok(false);
     }

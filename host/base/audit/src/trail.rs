@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::chain;
-use crate::disk::{Disk, FsDisk};
+use crate::compression::SegmentFile;
+use crate::disk::{Disk, DiskFile, FsDisk};
 use crate::error::{Error, Failure};
 use crate::keyring::{Keyring, VERIFIER_FILE};
 use crate::note::VerifierKey;
@@ -14,7 +15,7 @@ use crate::position::Position;
 use crate::record::Record;
 use crate::replay::{Bookmark, Replay, Span, replay};
 use crate::retention::first_kept;
-use crate::segment::parse_name;
+use crate::segment::{Part, parse_name};
 
 /// Bytes per read. With a database, each read is a round trip.
 const READ_BYTES: u64 = 1 << 20;
@@ -92,12 +93,24 @@ impl Trail {
         replay(Arc::clone(&self.0), from)
     }
 
-    /// Reads a range of a file's bytes. Returns fewer only at the end of the file.
+    /// Opens one of its files as it was written, so a compressed segment reads as a plain one.
+    ///
+    /// # Errors
+    /// If the file is missing or cannot be read.
+    pub fn open_file(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
+        match parse_name(name) {
+            Some((_, Part::Log)) => Ok(Box::new(SegmentFile::open(Arc::clone(&self.0), name)?)),
+            _ => self.0.open(name),
+        }
+    }
+
+    /// Reads a range of a file's bytes, as [`Self::open_file`] has them. Returns fewer only at the end
+    /// of the file.
     ///
     /// # Errors
     /// If the file is missing or cannot be read.
     pub fn read_file(&self, name: &str, mut range: Range<u64>) -> io::Result<Vec<u8>> {
-        let file = self.0.open(name)?;
+        let file = self.open_file(name)?;
         let mut bytes = Vec::new();
         let mut chunk = Vec::new();
         while !range.is_empty() {

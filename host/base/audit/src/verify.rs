@@ -17,6 +17,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use crate::chain::{self, Link};
+use crate::compression::SegmentFile;
 use crate::disk::{Disk, FsDisk};
 use crate::error::{Damage, Error, Failure};
 use crate::heads;
@@ -266,8 +267,8 @@ impl<'a> Verifier<'a> {
         let leaves = Leaves::new(link.number, link.header.first, leaves);
         let name = file_name(link.number, Part::Log);
         let fail = |error| Failure::new("read", &name, error);
-        let file = match self.disk.open(&name) {
-            Ok(file) => file,
+        let file = match SegmentFile::open_known(self.disk, &name, link.plain_file) {
+            Ok(file) => Box::new(file),
             Err(error) => return Err(Failure::new("open", &name, error).into()),
         };
         let mut scan = Scan::new(file, link.number, link.header.first, link.start, link.end);
@@ -327,7 +328,7 @@ impl<'a> Verifier<'a> {
     }
 
     /// Accepts a torn write at the end of the log. Any other invalid frame is damage.
-    fn bad(&mut self, link: &Link, scan: &Scan, bad: Bad) -> Result<(), Error> {
+    fn bad(&mut self, link: &Link, scan: &Scan<'_>, bad: Bad) -> Result<(), Error> {
         let name = file_name(link.number, Part::Log);
         let fail = |error| Failure::new("read", &name, error);
         let signed = self.integrity.signed();

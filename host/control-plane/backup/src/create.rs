@@ -6,8 +6,9 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use kgents_audit::disk::{DiskFile, FileStat};
 use kgents_audit::segment::{Part, parse_name};
-use kgents_audit::{Disk, Keyring, disk::DiskFile};
+use kgents_audit::{Disk, Keyring, SegmentFile};
 use kgents_config::paths::STATE_FILE;
 use kgents_config::run::{LOCK_FILE, RUN_FILE};
 use kgents_storage_backend::State;
@@ -224,26 +225,51 @@ fn add_tree(writer: &mut Writer<impl Write>, root: &Path, name: &Path) -> Result
 fn add_trail(writer: &mut Writer<impl Write>, disk: &dyn Disk) -> Result<(), Error> {
     let mut add_all = || -> io::Result<()> {
         let segments = measure_segments(disk)?;
-        let mut add = |name: &str, measured: u64| {
-            let file = disk.open(name)?;
-            let bytes = measured.min(file.length()?);
+        let mut add = |name: &str, file: &dyn DiskFile, bytes: u64| {
             writer.add(&Path::new(AUDIT).join(name), TrailFile(file, 0), bytes)
         };
         for (name, measured) in segments {
-            add(&name, measured)?;
+            let (file, bytes) = open_measured(disk, &name, measured)?;
+            add(&name, &*file, bytes)?;
         }
         for name in trail_names(disk)?.iter().filter(|it| part(it).is_none()) {
-            add(name, u64::MAX)?;
+            let file = disk.open(name)?;
+            add(name, &*file, file.length()?)?;
         }
         Ok(())
     };
     add_all().map_err(cannot("archive", Path::new(&disk.place())))
 }
 
-/// A file of the trail, and the offset of the next read.
-struct TrailFile(Box<dyn DiskFile>, u64);
+/// Opens a segment's file in the form in which it was measured, and returns the length to archive.
+/// The mesh may compress or empty a segment at any time.
+fn open_measured<'a>(
+    disk: &'a dyn Disk,
+    name: &str,
+    measured: FileStat,
+) -> io::Result<(Box<dyn DiskFile + 'a>, u64)> {
+    if part(name) != Some(Part::Log) {
+        let file = disk.open(name)?;
+        let bytes = measured.length.min(file.length()?);
+        return Ok((file, bytes));
+    }
+    let plain = SegmentFile::open(disk, name)?;
+    let is_replaced = plain.id()? != measured.file;
+    let (file, limit): (Box<dyn DiskFile>, u64) = match (plain.is_compressed(), is_replaced) {
+        (true, false) => (disk.open(name)?, u64::MAX),
+        // It has expired, and only its header is left.
+        (false, true) => (Box::new(plain), u64::MAX),
+        // It was measured as a plain file, possibly while it was still growing.
+        (false, false) | (true, true) => (Box::new(plain), measured.length),
+    };
+    let bytes = limit.min(file.length()?);
+    Ok((file, bytes))
+}
 
-impl io::Read for TrailFile {
+/// A file of the trail, and the offset of the next read.
+struct TrailFile<'a>(&'a dyn DiskFile, u64);
+
+impl io::Read for TrailFile<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.0.read(self.1, buffer)?;
         self.1 += count as u64;
@@ -258,13 +284,13 @@ fn trail_names(disk: &dyn Disk) -> io::Result<BTreeSet<String>> {
 
 /// Returns the segment files with their lengths. Heads and leaf hashes are measured before the
 /// records, so that they never refer to a record that is missing from the backup.
-fn measure_segments(disk: &dyn Disk) -> io::Result<Vec<(String, u64)>> {
+fn measure_segments(disk: &dyn Disk) -> io::Result<Vec<(String, FileStat)>> {
     loop {
         let names = trail_names(disk)?;
         let mut lengths = Vec::new();
         for wanted in [Part::Heads, Part::Leaves, Part::Log] {
             for name in names.iter().filter(|name| part(name) == Some(wanted)) {
-                lengths.push((name.clone(), disk.find(name)?.length));
+                lengths.push((name.clone(), disk.find(name)?));
             }
         }
         // Otherwise a new segment was created in the meantime.
@@ -276,4 +302,59 @@ fn measure_segments(disk: &dyn Disk) -> io::Result<Vec<(String, u64)>> {
 
 fn part(name: &str) -> Option<Part> {
     parse_name(name).map(|(_, part)| part)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::sync::Arc;
+
+    use kgents_audit::segment::file_name;
+    use kgents_audit::{Config, FsDisk, Intent, Keys, Log, Record};
+
+    use super::*;
+
+    async fn append(log: &Log) {
+        let position = log.append(Record::Intent(Intent {
+            event: "evt-1".into(),
+            timestamp_ms: 1,
+            svid: "spiffe://eu.example/users/alice".into(),
+            action: "INVOKE".into(),
+            target: "parrot".into(),
+            carried: None,
+        }));
+        log.durable(position.unwrap()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_segment_that_is_replaced_during_a_backup_is_archived_in_one_form() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Arc::new(FsDisk::open(dir.path()).unwrap());
+        let config = Config::new("eu", Arc::new(|| 1));
+        let (log, _) = Log::open(disk, config, Keys::from_secrets([1; 32], &[2; 32])).unwrap();
+        let name = file_name(0, Part::Log);
+        let stored = || fs::read(dir.path().join(&name)).unwrap();
+        let archived = |measured| {
+            let (file, length) = open_measured(log.disk(), &name, measured).unwrap();
+            let mut bytes = Vec::new();
+            let mut reader = TrailFile(&*file, 0).take(length);
+            reader.read_to_end(&mut bytes).unwrap();
+            bytes
+        };
+        append(&log).await;
+        let growing = log.disk().find(&name).unwrap();
+        let prefix = stored();
+        // An open file keeps its identity from being reused.
+        let _held = log.disk().open(&name).unwrap();
+        append(&log).await;
+        assert_eq!(archived(growing), prefix);
+        log.seal();
+        append(&log).await;
+        log.compress(0, u64::MAX).unwrap().unwrap();
+        assert_eq!(archived(growing), prefix);
+        let compressed = log.disk().find(&name).unwrap();
+        assert_eq!(archived(compressed), stored());
+        log.expire_before(2).unwrap();
+        assert_eq!(archived(compressed), stored());
+    }
 }

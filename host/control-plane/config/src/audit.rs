@@ -21,6 +21,9 @@ pub struct Audit {
     /// With `retention` or `archive`, the mesh finishes a segment of the audit log at this age,
     /// even if the segment is not full.
     pub seal_after: Span,
+    /// If true, the mesh compresses finished segments. The default is true, except with PostgreSQL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compress: Option<bool>,
     /// The space for the audit log in bytes, at least 1 MiB. Set it where the mesh cannot measure
     /// the disk, as with PostgreSQL. When the space is nearly used up, each Kubernetes tenant is
     /// limited to a share of the rest. Other callers are not limited.
@@ -39,6 +42,7 @@ impl Default for Audit {
             retention: None,
             archive: None,
             seal_after: Span::of(std::time::Duration::from_secs(24 * 3600)),
+            compress: None,
             capacity: None,
             warn_of_anomalies: true,
         }

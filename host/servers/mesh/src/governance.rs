@@ -217,7 +217,6 @@ pub async fn start(
         currency: config.mesh.currency.to_string(),
         warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
         capacity_bytes: config.mesh.audit.capacity,
-        sealed_bytes: Default::default(),
         searches: Arc::default(),
     };
     let retention = kgents_admin::retention::Handles {

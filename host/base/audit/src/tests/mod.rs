@@ -1,6 +1,7 @@
 //! Whole-log tests: crashes, disk faults, tampering and concurrency.
 
 mod callers;
+mod compression;
 mod crash;
 mod faults;
 mod following;

@@ -27,6 +27,8 @@ pub(super) struct Trail {
     pool: Arc<Pool>,
     /// `None` for a reader.
     directory: Option<Arc<Mutex<Directory>>>,
+    /// Held while the database may have removed a file that `directory` still has.
+    naming: Arc<Mutex<()>>,
 }
 
 /// Bytes of a file, and their offset.
@@ -62,10 +64,11 @@ struct File {
 }
 
 impl Trail {
-    pub const fn reader(pool: Arc<Pool>) -> Self {
+    pub fn reader(pool: Arc<Pool>) -> Self {
         Self {
             pool,
             directory: None,
+            naming: Arc::default(),
         }
     }
 
@@ -85,6 +88,7 @@ impl Trail {
         Ok(Self {
             pool,
             directory: Some(Arc::new(Mutex::new(directory))),
+            naming: Arc::default(),
         })
     }
 
@@ -127,6 +131,7 @@ impl Trail {
     /// Gives a name to a file, or to none, and removes the file that had it.
     fn name(&self, id: Option<i64>, name: &str) -> io::Result<()> {
         let directory = self.directory()?;
+        let _naming = self.naming.lock();
         let sql = "select kgents_name_file($1, $2, $3, $4, $5)";
         self.pool.write(
             &self.pool.trail,
@@ -254,6 +259,12 @@ impl File {
         Ok(extent)
     }
 
+    /// The file's length, or `NotFound` if it is just being replaced or removed.
+    fn settled_length(&self) -> io::Result<u64> {
+        drop(self.trail.naming.lock());
+        self.trail.length(self.id)
+    }
+
     fn unsynced(&mut self) -> io::Result<&mut Extent> {
         self.trail.directory()?;
         let start = self.trail.length(self.id)?;
@@ -325,9 +336,9 @@ impl DiskFile for File {
         if count > 0 && !(last_read.start..last_read.end()).contains(&offset) {
             *last_read = self.fetch(offset, count.max(READ_AHEAD_BYTES))?;
             // The chunk that is missing would otherwise look like the end of the file.
-            if offset >= last_read.end() && offset < self.trail.length(self.id)? {
+            if offset >= last_read.end() && offset < self.settled_length()? {
                 *last_read = self.fetch(offset, count)?;
-                if offset >= last_read.end() {
+                if offset >= last_read.end() && offset < self.settled_length()? {
                     return Err(altered(&format!(
                         "the audit trail at byte {offset} of a file"
                     )));

@@ -200,6 +200,7 @@ impl Governance {
         tokio::join!(
             self.monitor.run(),
             self.retention.run(),
+            self.retention.compress_segments(),
             self.retention.rotate_keys(),
             self.review.run(),
             self.names.run(),

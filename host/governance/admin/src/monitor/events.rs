@@ -212,15 +212,21 @@ fn is_trail_file(name: &str) -> bool {
         || ["vkey", kgents_audit::retention::FILE].contains(&name)
 }
 
+fn unreadable(name: &str, error: &std::io::Error) -> Failure {
+    unavailable(format!("cannot read `{name}`: {error}"))
+}
+
 /// Lists the trail's files with their lengths. Head files are measured first, so a copy truncated
-/// to these lengths has every record that its heads cover.
+/// to these lengths has every record that its heads cover. Segments are served decompressed, so a
+/// copy is unaffected by a compression, and every release can read it.
 pub(crate) fn files(handles: &Handles) -> Result<TrailFileList, Failure> {
-    let disk = handles.log.disk();
-    let mut names = disk.list().map_err(unavailable)?;
+    let trail = handles.log.trail();
+    let mut names = trail.disk().list().map_err(unavailable)?;
     names.retain(|name| is_trail_file(name));
     names.sort_by_key(|name| parse_name(name).map(|(_, part)| part != Part::Heads));
     let file = |name: String| {
-        let bytes = disk.find(&name).map_err(unavailable)?.length;
+        let bytes = trail.open_file(&name).and_then(|file| file.length());
+        let bytes = bytes.map_err(|error| unreadable(&name, &error))?;
         Ok(TrailFile { name, bytes })
     };
     let files: Result<_, Failure> = names.into_iter().map(file).collect();
@@ -233,7 +239,7 @@ pub(crate) fn read_file(handles: &Handles, name: &str, offset: u64) -> Result<Tr
     }
     let bytes = Trail::from(handles.context.state.trail())
         .read_file(name, offset..offset.saturating_add(CHUNK_BYTES))
-        .map_err(unavailable)?;
+        .map_err(|error| unreadable(name, &error))?;
     let base64 = base64::engine::general_purpose::STANDARD.encode(bytes);
     Ok(TrailChunk { base64 })
 }

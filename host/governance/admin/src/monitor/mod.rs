@@ -104,8 +104,6 @@ pub struct Handles {
     pub currency: String,
     /// `audit.capacity`.
     pub capacity_bytes: Option<u64>,
-    /// Caches the length of each sealed segment, by number.
-    pub sealed_bytes: parking_lot::Mutex<std::collections::HashMap<u64, u64>>,
     /// Limits each caller's searches of the trail.
     pub searches: Arc<Searches>,
 }

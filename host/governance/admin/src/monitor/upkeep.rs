@@ -120,25 +120,16 @@ fn low_bytes(space: Space) -> u64 {
     (space.total_bytes.saturating_mul(FREE_PERCENT_MIN) / 100).min(FREE_BYTES_ENOUGH)
 }
 
-/// The unused part of `audit.capacity`, if that is set and the trail can be measured. Blocks.
+/// The unused part of `audit.capacity`, if that is set. Blocks.
 fn capacity_space(handles: &Handles) -> Option<Space> {
     let total_bytes = handles.capacity_bytes?;
-    let mut sealed = handles.sealed_bytes.lock();
     let mut free_bytes = total_bytes;
     for segment in handles.log.segments() {
-        let measure = || {
-            handles
-                .log
-                .disk()
-                .find(&file_name(segment.number, Part::Log))
-                .ok()
-        };
-        let bytes = sealed
-            .get(&segment.number)
-            .copied()
-            .or_else(|| Some(measure()?.length))?;
-        sealed.extend(segment.end.map(|_| (segment.number, bytes)));
-        free_bytes = free_bytes.saturating_sub(bytes);
+        // Measure finished segments again, since they shrink when they are compressed.
+        for part in Part::ALL {
+            let file = handles.log.disk().find(&file_name(segment.number, part));
+            free_bytes = free_bytes.saturating_sub(file.map_or(0, |file| file.length));
+        }
     }
     Some(Space {
         free_bytes,

@@ -3,9 +3,11 @@
 //!
 //! Invariant: nothing expires or is erased while a legal hold is in place.
 //!
-//! Reading order: `service`, with `erasure`, then `archive`. The caller authorizes each operation.
+//! Reading order: `service`, with `erasure`, then `archive` and `compression`. The caller authorizes
+//! each operation.
 
 mod archive;
+mod compression;
 mod expiry_clock;
 mod service;
 

@@ -172,10 +172,18 @@ impl Retention {
                 );
             }
             self.is_failing.store(problem.is_some(), Ordering::Relaxed);
-            let period =
-                (audit.seal_after.get() / 2).clamp(Duration::from_millis(100), CHECK_EVERY_MAX);
-            clock.sleep(period).await;
+            clock.sleep(self.period()).await;
         }
+    }
+
+    /// Compresses finished segments periodically, or returns if they are to stay plain.
+    pub async fn compress_segments(&self) {
+        super::compression::run(&self.handles, self.period()).await;
+    }
+
+    fn period(&self) -> Duration {
+        let period = self.handles.audit.seal_after.get() / 2;
+        period.clamp(Duration::from_millis(100), CHECK_EVERY_MAX)
     }
 
     async fn round(&self, now_ms: u64) -> Result<Round, Failure> {
