@@ -14,7 +14,7 @@ use crate::agent;
 use crate::load::{Load, StopCondition, Target};
 use crate::mesh::{Mesh, binary, launch};
 use crate::table::{Cell, Table};
-use crate::workload::{Workload, until_idle};
+use crate::workload::{PACED_TURNS, Workload, until_idle};
 use crate::{Settings, process};
 
 /// Concurrent connections.
@@ -31,7 +31,7 @@ pub async fn run(settings: &Settings) -> Result<Vec<Table>> {
     let [caller, _] = &workload.sidecars;
     let nginx = nginx(&work, &workload.agent.authority)?;
     until_idle(&[mesh.pid()])?;
-    let idle = idle(&[
+    let processes = [
         (
             "sidecar",
             Some(workload.sidecar_ready_after),
@@ -39,7 +39,8 @@ pub async fn run(settings: &Settings) -> Result<Vec<Table>> {
         ),
         ("nucleus", Some(mesh.listening_after), Some(mesh.pid())),
         ("nginx", None, nginx.as_ref().map(|(nginx, _)| nginx.0.id())),
-    ]);
+    ];
+    let before = idle("Before the first call", &processes).await;
     workload.until_ready().await?;
     let calls = workload.calls.iter();
     let mut cases: Vec<_> = calls
@@ -48,19 +49,23 @@ pub async fn run(settings: &Settings) -> Result<Vec<Table>> {
     if let Some((nginx, authority)) = &nginx {
         let target = Target::message(authority, agent::MESSAGES, None);
         cases.push(("nginx", target, vec![nginx.0.id()]));
+        let target = Target::completion(authority, "unused", agent::PACED_MODEL, PACED_TURNS);
+        cases.push(("nginx, the paced stream", target, vec![nginx.0.id()]));
     }
     let mut table = compare(&cases, mesh.pid(), settings.quick).await?;
     if nginx.is_none() {
         table.note("skipped: nginx: not installed");
     }
+    let after = idle("Idle after the calls", &processes).await;
     workload.stop()?;
-    Ok(vec![table, idle])
+    Ok(vec![table, before, after])
 }
 
 /// The memory of processes, each given by its name, start time and id.
-fn idle(processes: &[(&str, Option<Duration>, Option<u32>)]) -> Table {
+async fn idle(title: &str, processes: &[(&str, Option<Duration>, Option<u32>)]) -> Table {
+    tokio::time::sleep(process::UNTIL_PURGED).await;
     let mut table = Table::new(
-        "Before the first call",
+        title,
         &["process", "ready ms", "resident MB", "anonymous MB"],
     );
     let megabytes = |bytes: Option<u64>| {
@@ -201,12 +206,14 @@ pub fn sidecar(
     Ok((child, authority.to_owned(), began.elapsed()))
 }
 
-/// Starts nginx with one worker, upstream keep-alive and no access log. `None` if not installed.
+/// Starts nginx with one worker, upstream keep-alive, no response buffering and no access log.
+/// `None` if not installed.
 fn nginx(work: &Path, agent: &str) -> Result<Option<(Killed, String)>> {
     let authority = format!("127.0.0.1:{}", free_port());
     let config = format!(
         "daemon off; master_process off; pid nginx.pid; events {{}}
          http {{ access_log off; keepalive_requests 1000000;
+           proxy_buffering off; client_body_buffer_size 1m;
            upstream agent {{ server {agent}; keepalive 64; keepalive_requests 1000000; }}
            server {{ listen {authority};
              location / {{ proxy_pass http://agent; proxy_http_version 1.1; proxy_set_header Connection ''; }} }} }}"

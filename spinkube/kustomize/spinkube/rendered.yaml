@@ -167,7 +167,7 @@ metadata:
     app.kubernetes.io/name: kgents
     app.kubernetes.io/version: "0.1.0"
 data:
-  container: "{\"args\":[\"--server=http://kgents.kgents.svc.cluster.local:8420\",\"--token-file=/var/run/secrets/kgents.io/token\",\"--mesh-key=$(KGENTS_MESH_KEY)\",\"--admin=0.0.0.0:8424\",\"--inbound=0.0.0.0:8423\"],\"env\":[{\"name\":\"KGENTS_MESH_KEY\",\"value\":\"@meshKey\"},{\"name\":\"KGENTS_UPSTREAM\",\"valueFrom\":{\"fieldRef\":{\"fieldPath\":\"metadata.annotations['kgents.io/upstream']\"}}}],\"image\":\"kgents.invalid/kgents:0.1.0-sidecar\",\"imagePullPolicy\":\"IfNotPresent\",\"lifecycle\":{\"preStop\":{\"exec\":{\"command\":[\"/usr/local/bin/kgents-sidecar\",\"--pre-stop\",\"--admin\",\"127.0.0.1:8424\"]}}},\"livenessProbe\":{\"failureThreshold\":6,\"httpGet\":{\"path\":\"/healthz\",\"port\":8424},\"timeoutSeconds\":5},\"name\":\"kgents-sidecar\",\"ports\":[{\"containerPort\":8423,\"name\":\"kgents-mtls\"},{\"containerPort\":8424,\"name\":\"kgents-admin\"}],\"readinessProbe\":{\"httpGet\":{\"path\":\"/readyz\",\"port\":8424},\"periodSeconds\":2,\"timeoutSeconds\":2},\"resources\":{\"limits\":{\"cpu\":\"1\",\"memory\":\"256Mi\"},\"requests\":{\"cpu\":\"50m\",\"memory\":\"64Mi\"}},\"restartPolicy\":\"Always\",\"securityContext\":{\"allowPrivilegeEscalation\":false,\"capabilities\":{\"drop\":[\"ALL\"]},\"readOnlyRootFilesystem\":true,\"runAsGroup\":65532,\"runAsNonRoot\":true,\"runAsUser\":65532,\"seccompProfile\":{\"type\":\"RuntimeDefault\"}},\"startupProbe\":{\"failureThreshold\":600,\"httpGet\":{\"path\":\"/startupz\",\"port\":8424},\"periodSeconds\":1},\"terminationMessagePolicy\":\"FallbackToLogsOnError\",\"volumeMounts\":[{\"mountPath\":\"/var/lib/kgents\",\"name\":\"kgents-data\"},{\"mountPath\":\"/var/run/secrets/kgents.io\",\"name\":\"kgents-token\",\"readOnly\":true}]}"
+  container: "{\"args\":[\"--server=http://kgents.kgents.svc.cluster.local:8420\",\"--token-file=/var/run/secrets/kgents.io/token\",\"--mesh-key=$(KGENTS_MESH_KEY)\",\"--admin=0.0.0.0:8424\",\"--inbound=0.0.0.0:8423\"],\"env\":[{\"name\":\"KGENTS_MESH_KEY\",\"value\":\"@meshKey\"},{\"name\":\"KGENTS_UPSTREAM\",\"valueFrom\":{\"fieldRef\":{\"fieldPath\":\"metadata.annotations['kgents.io/upstream']\"}}}],\"image\":\"kgents.invalid/kgents:0.1.0-sidecar\",\"imagePullPolicy\":\"IfNotPresent\",\"lifecycle\":{\"preStop\":{\"exec\":{\"command\":[\"/usr/local/bin/kgents-sidecar\",\"--pre-stop\",\"--admin\",\"127.0.0.1:8424\"]}}},\"livenessProbe\":{\"failureThreshold\":6,\"httpGet\":{\"path\":\"/healthz\",\"port\":8424},\"timeoutSeconds\":5},\"name\":\"kgents-sidecar\",\"ports\":[{\"containerPort\":8423,\"name\":\"kgents-mtls\"},{\"containerPort\":8424,\"name\":\"kgents-admin\"}],\"readinessProbe\":{\"httpGet\":{\"path\":\"/readyz\",\"port\":8424},\"periodSeconds\":2,\"timeoutSeconds\":2},\"resources\":{\"limits\":{\"cpu\":\"1\",\"memory\":\"256Mi\"},\"requests\":{\"cpu\":\"50m\",\"memory\":\"40Mi\"}},\"restartPolicy\":\"Always\",\"securityContext\":{\"allowPrivilegeEscalation\":false,\"capabilities\":{\"drop\":[\"ALL\"]},\"readOnlyRootFilesystem\":true,\"runAsGroup\":65532,\"runAsNonRoot\":true,\"runAsUser\":65532,\"seccompProfile\":{\"type\":\"RuntimeDefault\"}},\"startupProbe\":{\"failureThreshold\":600,\"httpGet\":{\"path\":\"/startupz\",\"port\":8424},\"periodSeconds\":1},\"terminationMessagePolicy\":\"FallbackToLogsOnError\",\"volumeMounts\":[{\"mountPath\":\"/var/lib/kgents\",\"name\":\"kgents-data\"},{\"mountPath\":\"/var/run/secrets/kgents.io\",\"name\":\"kgents-token\",\"readOnly\":true}]}"
   volumes: "[{\"emptyDir\":{},\"name\":\"kgents-data\"},{\"name\":\"kgents-token\",\"projected\":{\"sources\":[{\"serviceAccountToken\":{\"audience\":\"kgents\",\"path\":\"token\"}}]}}]"
   imagePullSecrets: "[]"
 
@@ -225,7 +225,7 @@ data:
             },
             "requests": {
               "cpu": "50m",
-              "memory": "320Mi"
+              "memory": "128Mi"
             }
           },
           "variables": [
@@ -294,7 +294,7 @@ data:
             },
             "requests": {
               "cpu": "50m",
-              "memory": "128Mi"
+              "memory": "64Mi"
             }
           },
           "variables": [
@@ -766,7 +766,7 @@ spec:
             httpGet: { path: /healthz, port: http }
             timeoutSeconds: 5
             failureThreshold: 6
-          resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"192Mi"}}
+          resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"128Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
