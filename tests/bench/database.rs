@@ -30,6 +30,8 @@ struct Case {
     load: Round,
     /// Of the leader, the standby and the database, under load.
     cpu: [Option<Duration>; 3],
+    /// The leader's writes under load.
+    commits: u64,
 }
 
 /// Measures the embedded mode, a leader and a standby in alternating rounds, and then failovers.
@@ -43,6 +45,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
             "leader CPU µs/req",
             "standby CPU µs/req",
             "database CPU µs/req",
+            "commits/req",
         ],
     );
     let Some(mut server) = Postgres::start() else {
@@ -83,7 +86,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         let times = server.time("insert into bare values (repeat('x', 500))", 300);
         commits.extend(times.into_iter().map(nanoseconds));
         for case in &mut cases {
-            runtime.block_on(case.measure()).context(case.name)?;
+            runtime.block_on(case.measure(&server)).context(case.name)?;
         }
     }
     for case in cases {
@@ -96,6 +99,12 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         std::env::temp_dir().display()
     ));
     Ok(vec![table, fail_over(leader, standby, failovers)])
+}
+
+/// The leader numbers its writes, and each is one commit.
+fn commits_so_far(server: &Postgres) -> Result<u64> {
+    let sum = server.sql("select sum(sequence) from kgents_lanes");
+    sum.parse().context("cannot count the leader's commits")
 }
 
 fn agent_path() -> String {
@@ -113,6 +122,7 @@ impl Case {
             latencies: Vec::new(),
             load: Round::default(),
             cpu: [None; 3],
+            commits: 0,
         }
     }
 
@@ -123,15 +133,17 @@ impl Case {
     }
 
     /// Runs one round at one connection, and one under load.
-    async fn measure(&mut self) -> Result<()> {
+    async fn measure(&mut self, server: &Postgres) -> Result<()> {
         let mut one = Load::open(&self.target, 1).await?;
         let mut many = Load::open(&self.target, CONNECTIONS).await?;
         many.run(StopCondition::Time(WARM_UP)).await?;
         let round = one.run(StopCondition::Time(LATENCY_ROUND)).await?;
         self.latencies.extend(round.nanoseconds);
+        let commits_before = commits_so_far(server)?;
         let before = self.cpu_so_far();
         let round = many.run(StopCondition::Time(LOAD_ROUND)).await?;
         let after = self.cpu_so_far();
+        self.commits += commits_so_far(server)?.saturating_sub(commits_before);
         for ((sum, before), after) in self.cpu.iter_mut().zip(before).zip(after) {
             let both = before.zip(after);
             *sum =
@@ -151,7 +163,11 @@ impl Case {
             microseconds(Times::of(self.latencies).median(), 0),
             Cell::Number(requests / self.load.took.as_secs_f64(), 0),
         ];
-        first.into_iter().chain(cpu)
+        let commits = match self.database {
+            Some(_) => Cell::Number(self.commits as f64 / requests, 2),
+            None => Cell::Missing,
+        };
+        first.into_iter().chain(cpu).chain([commits])
     }
 }
 

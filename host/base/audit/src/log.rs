@@ -18,7 +18,7 @@ use crate::keyring::{Keyring, SharedSigning};
 use crate::keys::{self, Keys, NEXT_SIGNER_FILE};
 use crate::note::{Head, VerifierKey};
 use crate::position::Position;
-use crate::queue::Shared;
+use crate::queue::{Arrival, Shared};
 use crate::recent::Recent;
 use crate::record::Record;
 use crate::recovery::{Recovery, recover};
@@ -118,6 +118,22 @@ impl Log {
 
     /// Like [`Self::append`], and also returns the record's size in bytes.
     pub fn append_measured(&self, record: Record) -> Result<(Position, usize), Error> {
+        self.enqueue(record, Arrival::Alone)
+    }
+
+    /// Like [`Self::append_measured`], for one of several records that have arrived together and
+    /// should share a write. Call [`Self::end_batch`] after the last one.
+    pub fn append_to_batch(&self, record: Record) -> Result<(Position, usize), Error> {
+        self.enqueue(record, Arrival::InBatch)
+    }
+
+    /// Has the records so far written without waiting for more callers. The sender of a batch has
+    /// gathered its callers already, and sends no more records until these are durable.
+    pub fn end_batch(&self) {
+        self.inner.shared.end_batch();
+    }
+
+    fn enqueue(&self, record: Record, arrival: Arrival) -> Result<(Position, usize), Error> {
         let mut framed = FRAME.take();
         frame::encode_in_place(&record, &mut framed)?;
         let (index, group) = self.inner.shared.append(&framed, record, arrival)?;

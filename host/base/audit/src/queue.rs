@@ -50,6 +50,8 @@ pub(crate) struct Queue {
     pub(crate) writer: State,
     /// Whether a caller is waiting for the pending group.
     is_awaited: bool,
+    /// Whether the pending group has a complete batch, which makes it due.
+    pub(crate) has_batch: bool,
     /// Callers that wait for the pending group.
     waiters: u64,
     /// The writer lingers until the pending group has this many waiters.
@@ -73,6 +75,14 @@ pub(crate) enum State {
     Idle,
 }
 
+/// How a record reaches the log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    Alone,
+    /// It does not wake the writer, which would split the batch into two groups.
+    InBatch,
+}
+
 /// A run of consecutive failed groups.
 struct FailedGroups {
     first: u64,
@@ -90,6 +100,7 @@ impl Shared {
                 writing_bytes: 0,
                 writer: State::Busy,
                 is_awaited: false,
+                has_batch: false,
                 waiters: 0,
                 waiters_min: 0,
                 closing: false,
@@ -114,7 +125,12 @@ impl Shared {
     }
 
     /// Adds a framed record to the pending group, and returns its index and group number.
-    pub(crate) fn append(&self, framed: &[u8], record: Record) -> Result<(u64, u64), Error> {
+    pub(crate) fn append(
+        &self,
+        framed: &[u8],
+        record: Record,
+        arrival: Arrival,
+    ) -> Result<(u64, u64), Error> {
         let mut queue = self.lock();
         if queue.closing {
             return Err(Error::Closed);
@@ -131,17 +147,29 @@ impl Shared {
                 limit_bytes: self.buffer_bytes,
             });
         }
+        let is_alone = arrival == Arrival::Alone;
         // A caller that appends an outcome is about to wait for it.
-        queue.is_awaited |= matches!(record, Record::Outcome(_));
+        queue.is_awaited |= is_alone && matches!(record, Record::Outcome(_));
         queue.pending.push(framed, record);
         let at = (queue.next, queue.group);
         queue.next = queue.next.saturating_add(1);
-        let wake = queue.claim_wakeup();
+        let wake = is_alone && queue.claim_wakeup();
         drop(queue);
         if wake {
             self.work.notify_one();
         }
         Ok(at)
+    }
+
+    /// Makes the pending group due, and wakes the writer.
+    pub(crate) fn end_batch(&self) {
+        let mut queue = self.lock();
+        queue.has_batch = !queue.pending.is_empty();
+        let wake = queue.claim_wakeup();
+        drop(queue);
+        if wake {
+            self.work.notify_one();
+        }
     }
 
     /// Counts a waiter of a group, and wakes the writer if that makes the group due.
@@ -289,12 +317,13 @@ impl Shared {
 impl Queue {
     /// Whether the pending group is to be written without lingering.
     pub(crate) fn is_due(&self) -> bool {
-        self.is_awaited && self.waiters >= self.waiters_min
+        self.has_batch || (self.is_awaited && self.waiters >= self.waiters_min)
     }
 
     /// Returns the number of the pending group's waiters, and resets it for the next group.
     pub(crate) fn take_waiters(&mut self) -> u64 {
         self.is_awaited = false;
+        self.has_batch = false;
         self.waiters_min = 0;
         std::mem::take(&mut self.waiters)
     }

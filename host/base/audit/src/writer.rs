@@ -67,8 +67,13 @@ fn run(shared: &Shared, mut store: Store, head_ms: u64) {
     let mut group = Group::default();
     let ended = loop {
         match next_work(shared, &mut group, head_ms) {
-            Work::Write { number, waiters } => {
-                let is_busy = group.count() >= BUSY_RECORDS;
+            Work::Write {
+                number,
+                waiters,
+                has_batch,
+            } => {
+                // The callers of a batch return in batches, so no group need wait for them.
+                let is_busy = group.count() >= BUSY_RECORDS && !has_batch;
                 write(shared, &mut store, number, &mut group);
                 if is_busy {
                     // Not their sum: a caller that waits for its intent is in both counts.
@@ -96,6 +101,7 @@ enum Work {
     Write {
         number: u64,
         waiters: u64,
+        has_batch: bool,
     },
     /// Check that the active segment is in place, and sign any unsigned records.
     Sign,
@@ -109,12 +115,17 @@ fn next_work(shared: &Shared, spare: &mut Group, head_ms: u64) -> Work {
     loop {
         let has_pending = !queue.pending.is_empty();
         if has_pending && (queue.is_due() || lingered || queue.closing) {
+            let has_batch = queue.has_batch;
             let waiters = queue.take_waiters();
             std::mem::swap(&mut queue.pending, spare);
             queue.writing_bytes = spare.bytes().len();
             let number = queue.group;
             queue.group = number.saturating_add(1);
-            return Work::Write { number, waiters };
+            return Work::Write {
+                number,
+                waiters,
+                has_batch,
+            };
         }
         if queue.closing {
             return Work::End;
@@ -204,6 +215,7 @@ fn handle_sign_result(shared: &Shared, signed: Result<(), Failure>, store: &Stor
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::queue::Arrival;
     use crate::segment::{Part, file_name};
     use crate::simulation::SimDisk;
     use crate::{Config, Disk as _, Keys};
@@ -219,8 +231,48 @@ mod tests {
 
     /// Appends an outcome and counts its waiter.
     fn call(shared: &Shared) {
-        let (_, group) = shared.append(b"frame", crate::tests::outcome(1)).unwrap();
+        let record = crate::tests::outcome(1);
+        let (_, group) = shared.append(b"frame", record, Arrival::Alone).unwrap();
         shared.mark_awaited(group);
+    }
+
+    fn add_to_batch(shared: &Shared) {
+        let record = crate::tests::outcome(1);
+        shared.append(b"frame", record, Arrival::InBatch).unwrap();
+    }
+
+    #[test]
+    fn a_batch_is_one_group_that_waits_for_no_other_caller() {
+        for expected_callers in [0, 100] {
+            let (_store, shared) = open(&SimDisk::new(1));
+            shared.lock().waiters_min = expected_callers;
+            shared.lock().writer = State::Idle;
+            for _ in 0..3 {
+                add_to_batch(&shared);
+                let queue = shared.lock();
+                assert!(!queue.is_due() && queue.writer == State::Idle);
+            }
+            shared.end_batch();
+            assert!(shared.lock().is_due());
+            assert!(shared.lock().writer == State::Busy);
+            let mut group = Group::default();
+            next_work(&shared, &mut group, 1_000);
+            assert_eq!(group.count(), 3);
+            // Neither this batch nor an empty one makes the next group due.
+            shared.end_batch();
+            add_to_batch(&shared);
+            assert!(!shared.lock().is_due());
+        }
+    }
+
+    #[test]
+    fn a_call_does_not_wait_for_the_end_of_a_batch() {
+        let (_store, shared) = open(&SimDisk::new(1));
+        shared.lock().writer = State::Idle;
+        add_to_batch(&shared);
+        call(&shared);
+        let queue = shared.lock();
+        assert!(queue.is_due() && queue.writer == State::Busy);
     }
 
     #[test]

@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 pub const KEY_ID: &str = "kgents-standby-key";
 /// The size limit of a request.
 pub const BODY_BYTES_MAX: usize = 64 << 20;
-/// A batch ends with the entry that takes it above this size. No entry may be larger.
-pub const BATCH_BYTES: usize = BODY_BYTES_MAX / 4;
+/// The size limit of an [`Entry`].
+pub const ENTRY_BYTES_MAX: usize = BODY_BYTES_MAX / 4;
 
 /// The keys of the view's items, and their prefixes. A change of one in the first group makes calls
 /// stale, and a change in the second does not. A standby that does not know a key forwards all calls.

@@ -12,10 +12,13 @@ use tokio::sync::{mpsc, watch};
 use tracing::debug;
 
 use crate::link::{Link, RETRY_DELAY};
-use crate::messages::{BATCH_BYTES, Basis, ChainChange, Entry, Note, Record, Request, Verdict};
+use crate::messages::{Basis, ChainChange, ENTRY_BYTES_MAX, Entry, Note, Record, Request, Verdict};
 
 const BATCH_ENTRIES_MAX: usize = 256;
-/// Room for a user with a thousand groups, and small beside [`BATCH_BYTES`].
+/// A batch ends with the entry that takes it above this size. It is an eighth of the leader's write
+/// buffer, so that large records leave room for the others, also those of other replicas.
+const BATCH_BYTES: usize = 2 << 20;
+/// Room for a user with a thousand groups, and small beside [`ENTRY_BYTES_MAX`].
 const CHAIN_BYTES_MAX: usize = 1 << 20;
 /// About 2 KB each.
 const QUEUED_MAX: usize = 32_768;
@@ -159,41 +162,73 @@ impl Queue {
         link: &Link,
         standby: &str,
     ) {
-        for batch in 1.. {
-            let mut trackers = Vec::new();
-            let mut entries = Vec::new();
-            let mut bytes = 0;
-            let mut chains = Vec::new();
-            let mut next = receiver.recv().await;
-            if next.is_none() {
+        for number in 1.. {
+            let Some(first) = receiver.recv().await else {
                 return;
-            }
-            while let Some((queued, changes)) = next {
-                self.length.fetch_sub(1, Ordering::Relaxed);
-                for change in changes.iter().filter_map(encode_change) {
-                    bytes += change.get().len();
-                    chains.push(change);
-                }
-                if let Some(queued) = queued {
-                    let tracker = Arc::clone(&queued.tracker);
-                    let entry = queued.encode();
-                    bytes += entry.as_ref().map_or(0, |entry| entry.get().len());
-                    trackers.push((tracker, entry.map(|entry| entries.push(entry)).err()));
-                }
-                let has_room = trackers.len() < BATCH_ENTRIES_MAX && bytes < BATCH_BYTES;
-                next = has_room.then(|| receiver.try_recv().ok()).flatten();
-            }
-            let mut verdicts = append(link, standby, batch, entries, chains)
-                .await
-                .into_iter();
-            for (tracker, own) in trackers {
-                let verdict = own.or_else(|| verdicts.next());
-                let verdict = verdict.unwrap_or_else(|| Verdict::Failed(bug()));
-                tracker
-                    .progress
-                    .send_modify(|progress| progress.note(verdict));
-            }
+            };
+            let batch = self.gather(first, &mut receiver);
+            let verdicts = append(link, standby, number, batch.entries, batch.chains).await;
+            settle(batch.trackers, verdicts);
         }
+    }
+
+    /// Makes a batch of `first` and the items that are queued now. It waits for no further one.
+    fn gather(&self, first: Item, receiver: &mut mpsc::UnboundedReceiver<Item>) -> Batch {
+        let mut batch = Batch::default();
+        let mut next = Some(first);
+        while let Some(item) = next {
+            self.length.fetch_sub(1, Ordering::Relaxed);
+            batch.add(item);
+            next = batch.has_room().then(|| receiver.try_recv().ok()).flatten();
+        }
+        batch
+    }
+}
+
+/// The items of one request to the leader.
+#[derive(Default)]
+struct Batch {
+    /// One for each queued entry, with its verdict if it is not among `entries`.
+    trackers: Vec<(Arc<Tracker>, Option<Verdict>)>,
+    entries: Vec<Box<RawValue>>,
+    chains: Vec<Box<RawValue>>,
+    bytes: usize,
+}
+
+impl Batch {
+    fn add(&mut self, (queued, changes): Item) {
+        for change in changes.iter().filter_map(encode_change) {
+            self.bytes += change.get().len();
+            self.chains.push(change);
+        }
+        let Some(queued) = queued else {
+            return;
+        };
+        let tracker = Arc::clone(&queued.tracker);
+        match queued.encode() {
+            Ok(entry) => {
+                self.bytes += entry.get().len();
+                self.entries.push(entry);
+                self.trackers.push((tracker, None));
+            }
+            Err(verdict) => self.trackers.push((tracker, Some(verdict))),
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.trackers.len() < BATCH_ENTRIES_MAX && self.bytes < BATCH_BYTES
+    }
+}
+
+/// Gives each entry of a batch its verdict. `verdicts` are the leader's, for those that were sent.
+fn settle(trackers: Vec<(Arc<Tracker>, Option<Verdict>)>, verdicts: Vec<Verdict>) {
+    let mut verdicts = verdicts.into_iter();
+    for (tracker, own) in trackers {
+        let verdict = own.or_else(|| verdicts.next());
+        let verdict = verdict.unwrap_or_else(|| Verdict::Failed(bug()));
+        tracker
+            .progress
+            .send_modify(|progress| progress.note(verdict));
     }
 }
 
@@ -211,7 +246,7 @@ impl Queued {
         };
         let encoded = to_raw_value(&entry).ok();
         encoded
-            .filter(|json| json.get().len() <= BATCH_BYTES)
+            .filter(|json| json.get().len() <= ENTRY_BYTES_MAX)
             .ok_or_else(|| {
                 tracing::error!("a record is too large for the audit log");
                 Verdict::Failed(bug())
@@ -270,10 +305,83 @@ async fn append(
 
 #[cfg(test)]
 mod tests {
+    use kgents_audit::Intent;
+    use kgents_ports::principal::Principal;
+
     use super::*;
 
     fn failed(kind: FailureKind) -> Verdict {
         Verdict::Failed(Failure::new(kind, "no"))
+    }
+
+    /// Queues the intent of a new call, with a target of this size.
+    fn intend(queue: &Queue, target_bytes: usize) -> Arc<Tracker> {
+        let tracker = Arc::new(Tracker {
+            basis: Basis {
+                cursor: Default::default(),
+                token: None,
+                principal: Principal::anonymous("mesh.local"),
+            },
+            progress: watch::Sender::default(),
+            _busy: watch::channel(()).1,
+        });
+        let intent = Intent {
+            event: "evt-1".into(),
+            timestamp_ms: 0,
+            svid: "spiffe://mesh.local/users/ada".into(),
+            action: "INVOKE".into(),
+            target: "x".repeat(target_bytes).into(),
+            carried: None,
+        };
+        let queued = Queued {
+            tracker: Arc::clone(&tracker),
+            notes: Vec::new(),
+            record: Some(Record::Intent(intent, None)),
+        };
+        assert!(queue.push(Some(queued), Vec::new()));
+        tracker
+    }
+
+    #[test]
+    fn a_batch_takes_what_is_queued_up_to_its_limits() {
+        for (entries, target_bytes, expected) in [
+            (1, 1, &[1][..]),
+            (BATCH_ENTRIES_MAX + 2, 1, &[BATCH_ENTRIES_MAX, 2]),
+            (5, 900_000, &[3, 2]),
+        ] {
+            let (queue, mut receiver) = Queue::new();
+            for _ in 0..entries {
+                intend(&queue, target_bytes);
+            }
+            let mut sizes = Vec::new();
+            while let Ok(first) = receiver.try_recv() {
+                sizes.push(queue.gather(first, &mut receiver).entries.len());
+            }
+            assert_eq!(sizes, expected);
+            assert_eq!(queue.length.load(Ordering::Relaxed), 0);
+        }
+    }
+
+    #[test]
+    fn an_oversized_entry_fails_alone_and_the_others_get_their_own_verdicts() {
+        let (queue, mut receiver) = Queue::new();
+        let trackers = [1, ENTRY_BYTES_MAX, 1, 1].map(|bytes| intend(&queue, bytes));
+        let batch = queue.gather(receiver.try_recv().unwrap(), &mut receiver);
+        assert_eq!(batch.entries.len(), 3);
+        let refused = failed(FailureKind::BudgetExhausted);
+        let verdicts = vec![Verdict::Accepted, refused, Verdict::Accepted];
+        settle(batch.trackers, verdicts);
+        let failures = trackers.map(|tracker| {
+            let result = tracker.progress.borrow().results[0].clone();
+            result.err().map(|failure| failure.kind)
+        });
+        let expected = [
+            None,
+            Some(FailureKind::Internal),
+            Some(FailureKind::BudgetExhausted),
+            None,
+        ];
+        assert_eq!(failures, expected);
     }
 
     #[test]

@@ -21,6 +21,7 @@ use kgents_listener::forward::{Local, no_leader};
 use kgents_listener::http_handler::{Body, HttpHandler, RequestBody, refused};
 use kgents_listener::serve::FAREWELL;
 use kgents_ports::FastRandom;
+use kgents_ports::boxed::pin_in_place;
 use kgents_ports::clock::Clock;
 use kgents_ports::delegation::{Delegation, Settings};
 use kgents_ports::metrics::Metrics;
@@ -366,7 +367,7 @@ impl Local for Server {
         &self,
         request: Request<Incoming>,
     ) -> BoxFuture<'_, Result<Response<Body>, Request<RequestBody>>> {
-        Box::pin(self.serve(request))
+        pin_in_place(|| self.serve(request))
     }
 }
 

@@ -1,5 +1,6 @@
 //! A leader and two standbys: the calls that a standby serves, forwards, and carries through faults.
 
+mod batches;
 mod forwarded;
 mod in_flight;
 mod masking;
@@ -44,7 +45,7 @@ struct Replicas {
     agent: Agent,
     provider: Provider,
     shop: Scripted,
-    _database: Postgres,
+    database: Postgres,
     /// The token of the user `ada`.
     ada: String,
 }
@@ -98,7 +99,7 @@ impl Replicas {
             agent,
             provider,
             shop,
-            _database: database,
+            database,
         };
         replicas.wait_until_settled();
         Some(replicas)

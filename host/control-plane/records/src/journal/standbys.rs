@@ -67,7 +67,7 @@ impl Standbys {
     }
 
     /// Notes a record of `event`. `position` is `None` when the log is replayed.
-    pub fn note(&mut self, origin: &Origin, record: Noted<'_>, position: Option<LogPosition>) {
+    pub fn note(&mut self, origin: &Origin, record: Noted, position: Option<LogPosition>) {
         let account = self.accounts.entry(origin.standby.clone()).or_default();
         let positions = self.positions.entry(origin.standby.clone()).or_default();
         if account.batch != origin.batch {
@@ -80,10 +80,10 @@ impl Standbys {
         positions.extend(position.map(|position| (origin.index, position)));
         account.seen_ms = record.at_ms;
         if record.is_intent {
-            account.open.insert(record.event.to_owned());
+            account.open.insert(record.event);
         } else {
-            account.open.remove(record.event);
-            account.model_tokens.remove(record.event);
+            account.open.remove(&record.event);
+            account.model_tokens.remove(&record.event);
         }
     }
 
@@ -133,9 +133,8 @@ impl Standbys {
 }
 
 /// The facts of a record that a standby's account needs.
-#[derive(Clone, Copy)]
-pub(super) struct Noted<'a> {
-    pub event: &'a str,
+pub(super) struct Noted {
+    pub event: String,
     pub is_intent: bool,
     pub at_ms: u64,
 }
@@ -159,7 +158,7 @@ impl Journal {
         busy.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Like `Audit::intend`, for a standby.
+    /// Like `Audit::intend`, for a standby. Call [`Self::end_batch`] after the batch's last record.
     pub fn intend_for(
         &self,
         origin: Origin,
@@ -169,7 +168,7 @@ impl Journal {
         self.append_intent(intent, reserve, Some(origin))
     }
 
-    /// Like `Audit::conclude`, for a standby.
+    /// Like `Audit::conclude`, for a standby. Call [`Self::end_batch`] after the batch's last record.
     pub fn conclude_for(
         &self,
         origin: Origin,
@@ -177,6 +176,11 @@ impl Journal {
         effects: Effects,
     ) -> Result<LogPosition, Failure> {
         self.append_outcome(event, effects, Some(origin))
+    }
+
+    /// Starts the write of a standby's batch.
+    pub fn end_batch(&self) {
+        self.log.end_batch();
     }
 
     /// Notes that a standby is running.
@@ -216,9 +220,9 @@ mod tests {
         }
     }
 
-    fn intent(event: &str) -> Noted<'_> {
+    fn intent(event: &str) -> Noted {
         Noted {
-            event,
+            event: event.to_owned(),
             is_intent: true,
             at_ms: 5,
         }

@@ -41,11 +41,14 @@ pub(super) struct JournalState {
 impl JournalState {
     /// Appends a record, which counts against its caller's share of the disk.
     pub fn append(&mut self, log: &Log, record: Record) -> Result<LogPosition, Failure> {
-        let tenant = self.disk_shares.tenant(match &record {
+        self.append_for(self.tenant(&record), log, record)
+    }
+
+    fn tenant(&self, record: &Record) -> Option<SmolStr> {
+        self.disk_shares.tenant(match record {
             Record::Intent(intent) => &intent.svid,
             Record::Outcome(outcome) => &outcome.event.spec.agent.svid,
-        });
-        self.append_for(tenant, log, record)
+        })
     }
 
     pub fn append_for(
@@ -54,12 +57,18 @@ impl JournalState {
         log: &Log,
         record: Record,
     ) -> Result<LogPosition, Failure> {
+        self.append_with(tenant, || log.append_measured(record))
+    }
+
+    fn append_with(
+        &mut self,
+        tenant: Option<SmolStr>,
+        append: impl FnOnce() -> Result<(LogPosition, usize), kgents_audit::Error>,
+    ) -> Result<LogPosition, Failure> {
         if self.handover.is_some() {
             return Err(kgents_ports::stopping());
         }
-        let (place, bytes) = log
-            .append_measured(record)
-            .map_err(|error| unavailable(&error))?;
+        let (place, bytes) = append().map_err(|error| unavailable(&error))?;
         if let Some(tenant) = tenant {
             self.disk_shares.count(tenant, bytes as u64);
         }
@@ -77,9 +86,9 @@ impl JournalState {
         let Some(origin) = &effects.standby else {
             return self.append(log, record);
         };
-        let position = self.append(log, record.clone())?;
-        self.standbys
-            .note(origin, noted(&record, effects), Some(position));
+        let noted = noted(&record, effects);
+        let position = self.append_with(self.tenant(&record), || log.append_to_batch(record))?;
+        self.standbys.note(origin, noted, Some(position));
         Ok(position)
     }
 
@@ -240,9 +249,9 @@ impl JournalState {
     }
 }
 
-fn noted<'a>(record: &'a Record, effects: &RecordEffects) -> Noted<'a> {
+fn noted(record: &Record, effects: &RecordEffects) -> Noted {
     Noted {
-        event: record.event(),
+        event: record.event().to_owned(),
         is_intent: matches!(record, Record::Intent(_)),
         at_ms: effects.at_ms,
     }

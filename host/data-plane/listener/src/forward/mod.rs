@@ -24,12 +24,14 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use kgents_codecs::ingress::{HEALTH_PATH, READY_PATH};
+use kgents_ports::boxed::pin_in_place;
 use kgents_types::{Failure, FailureKind};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::http_handler::{self, Body, RequestBody};
+use crate::when_woken::WhenWoken;
 use crate::{serve, tls};
 pub use leaders::Destination;
 use leaders::{Leaders, Work};
@@ -142,9 +144,10 @@ impl Forwarder {
             });
             tokio::spawn(async move {
                 let _permit = permit;
+                let dropped = pin!(client.until(|_| false));
                 tokio::select! {
                     () = client.serve(socket) => {}
-                    () = client.until(|_| false) => {}
+                    () = WhenWoken::new(dropped) => {}
                 }
             });
         }
@@ -177,12 +180,15 @@ impl Client {
             return self.copy(socket).await;
         }
         let client = Arc::clone(self);
-        let service = service_fn(move |request| Arc::clone(&client).answer(request));
+        let service = service_fn(move |request| {
+            WhenWoken::new(pin_in_place(|| Arc::clone(&client).answer(request)))
+        });
         let server = serve::builder(is_http2);
         let mut connection = pin!(server.serve_connection(TokioIo::new(socket), service));
+        let draining = pin!(self.until(|shared| shared.is_draining));
         tokio::select! {
             _ = connection.as_mut() => return,
-            () = self.until(|shared| shared.is_draining) => connection.as_mut().graceful_shutdown(),
+            () = WhenWoken::new(draining) => connection.as_mut().graceful_shutdown(),
         }
         let _ = connection.await;
     }

@@ -213,11 +213,11 @@ impl Leader {
         entries: Vec<Box<RawValue>>,
         chains: Vec<Box<RawValue>>,
     ) -> Result<Vec<Verdict>, Failure> {
-        let leader = Arc::clone(&self);
-        let applying = blocking(move || {
-            let _one_at_a_time = leader.appending.lock();
-            leader.sources.journal.heard_from(&standby);
-            let oldest = leader.publisher.lock().refresh_decisive(&leader.sources);
+        // The standby waits for this, and `spawn_blocking` would add two thread switches to that wait.
+        let applied = tokio::task::block_in_place(|| {
+            let _one_at_a_time = self.appending.lock();
+            self.sources.journal.heard_from(&standby);
+            let oldest = self.publisher.lock().refresh_decisive(&self.sources);
             let apply = |(index, entry): (usize, Box<RawValue>)| {
                 let entry = serde_json::from_str(entry.get()).map_err(|error| {
                     tracing::error!(%error, "cannot read a standby's record");
@@ -228,21 +228,19 @@ impl Leader {
                     batch,
                     index,
                 };
-                leader.apply(origin, entry, oldest)
+                self.apply(origin, entry, oldest)
             };
             let applied: Vec<Applied> = entries.into_iter().enumerate().map(apply).collect();
+            self.sources.journal.end_batch();
             let changes = chains.iter().filter_map(|change| {
                 serde_json::from_str::<ChainChange>(change.get())
                     .inspect_err(|error| tracing::error!(%error, "cannot read a standby's chain"))
                     .ok()
             });
-            let changes = changes
-                .filter_map(|change| leader.with_cap(change))
-                .collect();
-            leader.chains.lock().apply(&standby, batch, changes);
-            Ok(applied)
+            let changes = changes.filter_map(|change| self.with_cap(change)).collect();
+            self.chains.lock().apply(&standby, batch, changes);
+            applied
         });
-        let applied: Vec<Applied> = applying.await?;
         let journal = &self.sources.journal;
         // Together, so that the entries that wait for owners share a commit.
         let verdicts = applied.into_iter().map(async |applied| {
