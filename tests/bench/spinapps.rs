@@ -115,6 +115,7 @@ fn measure(app: &App, load: impl FnOnce() -> Result<u32> + Send) -> Result<[Cell
     let memory = || process::memory(pid).context("no /proc");
     let charged = || memory().map(|memory| memory.anonymous + memory.page_tables);
     let start = memory()?.peak;
+    thread::sleep(process::UNTIL_PURGED);
     let idle = charged()?;
     let mut full = idle;
     let answered = thread::scope(|threads| {

@@ -80,7 +80,7 @@ impl MemoryLimiter {
     }
 
     /// Returns the current size of all linear memories.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 }

@@ -7,12 +7,14 @@ use std::thread;
 use std::time::Duration;
 
 use kgents_engine::cache::Cache;
-use kgents_engine::checksummed::{Digest, seal};
+use kgents_engine::checksummed::{self, Digest, seal};
 use kgents_engine::engine::fingerprint;
+use rayon::{ThreadBuilder, ThreadPool, ThreadPoolBuilder};
 use tokio::sync::Semaphore;
 use wasmtime::component::Component;
 use wasmtime::{
     Config, Enabled, EngineWeak, InstanceAllocationStrategy, OptLevel, PoolingAllocationConfig,
+    format_err,
 };
 
 use crate::error::RunError;
@@ -139,26 +141,32 @@ impl Engine {
     pub(crate) fn compile(&self, id: &str, wasm: &[u8]) -> wasmtime::Result<Component> {
         let digest = Digest::of(wasm);
         let cache = self.cache.as_deref();
-        let cached =
-            cache.and_then(|cache| cache.load(&self.wasmtime, &self.compatibility, &digest));
-        if let Some(component) = cached {
+        let cached = || cache?.load(&self.wasmtime, &self.compatibility, &digest);
+        if let Some(component) = cached() {
             return Ok(component);
         }
         tracing::info!(component = id, bytes = wasm.len(), "compiling");
-        let component = Component::from_binary(&self.wasmtime, wasm)?;
+        let sealed = seal(&self.compatibility, &digest, &precompile(wasm)?);
         if let Some(cache) = cache {
-            match component.serialize() {
-                Ok(code) => {
-                    let sealed = seal(&self.compatibility, &digest, &code);
-                    cache.store(&self.compatibility, &digest, &sealed);
-                }
-                Err(error) => {
-                    tracing::warn!(component = id, %error, "cannot cache the compiled component")
-                }
-            }
+            cache.store(&self.compatibility, &digest, &sealed);
         }
-        Ok(component)
+        if let Some(component) = cached() {
+            return Ok(component);
+        }
+        checksummed::open(&sealed, &self.compatibility, &digest)
+            .ok_or_else(|| format_err!("the compiled code failed its checksum"))?
+            .load(&self.wasmtime)
     }
+}
+
+/// Compiles a component in an engine and on threads that end with the call. An engine keeps the
+/// compiler's buffers, and an idle thread keeps the memory that it has freed.
+fn precompile(wasm: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let compiler = wasmtime::Engine::new(&code_config())?;
+    let compile = |pool: &ThreadPool| pool.install(|| compiler.precompile_component(wasm));
+    ThreadPoolBuilder::new()
+        .thread_name(|_| "kgents-compile".to_owned())
+        .build_scoped(ThreadBuilder::run, compile)?
 }
 
 fn config(instances: u32) -> Config {
@@ -181,6 +189,13 @@ fn config(instances: u32) -> Config {
         // With PAGEMAP_SCAN (Linux 6.7), wasmtime keeps the dirty pages resident. Otherwise it keeps the
         // first pages, which are mostly unused stack.
         .pagemap_scan(Enabled::Auto);
+    let mut config = code_config();
+    config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
+    config
+}
+
+/// The settings that the compiling engine and the running engine share.
+fn code_config() -> Config {
     let mut config = Config::new();
     config
         .wasm_component_model(true)
@@ -188,7 +203,8 @@ fn config(instances: u32) -> Config {
         .concurrency_support(false)
         .epoch_interruption(true)
         .cranelift_opt_level(OptLevel::Speed)
-        .allocation_strategy(InstanceAllocationStrategy::Pooling(pool))
+        // The map gives only the offsets in a backtrace, and takes an eighth of the compiled code.
+        .generate_address_map(false)
         .memory_init_cow(true)
         .memory_reservation(ADDRESS_BYTES as u64)
         .memory_may_move(false)
@@ -220,6 +236,23 @@ mod tests {
         let second = Engine::new(&settings).unwrap();
         assert_eq!(first.compatibility, second.compatibility);
         assert_eq!(first.compatibility.len(), 64);
+    }
+
+    #[test]
+    fn a_component_loads_without_a_cache_and_if_the_cache_cannot_be_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let deleted = folder.path().join("cache");
+        for cache in [None, Some(deleted.clone())] {
+            let settings = EngineSettings {
+                instances_max: 1,
+                cache,
+            };
+            let engine = Engine::new(&settings).unwrap();
+            let _ = std::fs::remove_dir(&deleted);
+            let wasm = wat::parse_str("(component (core module (memory 1) (func)))").unwrap();
+            engine.compile("empty", &wasm).unwrap();
+            assert!(engine.compile("cut", &wasm[..wasm.len() - 1]).is_err());
+        }
     }
 
     #[test]

@@ -134,7 +134,7 @@ impl GuestLogger {
     }
 }
 
-/// The stdout or stderr of one request.
+/// The stdout or stderr of one instance.
 #[derive(Clone)]
 pub(crate) struct GuestOutput {
     logger: GuestLogger,
@@ -211,6 +211,14 @@ impl GuestOutput {
         }
     }
 
+    /// Logs an incomplete line, and resets the limit per request.
+    pub(crate) fn end_request(&self) {
+        let mut lines = std::mem::take(&mut *self.lines.lock());
+        if !lines.pending.is_empty() {
+            lines.finish(|line| self.logger.log(self.channel, line, Instant::now()));
+        }
+    }
+
     fn log_bytes(&self, bytes: &[u8]) {
         let now = Instant::now();
         let emit = |line: &str| self.logger.log(self.channel, line, now);
@@ -222,9 +230,7 @@ impl Drop for GuestOutput {
     fn drop(&mut self) {
         // This is the last handle, so flush the incomplete line.
         if Arc::strong_count(&self.lines) == 1 {
-            let now = Instant::now();
-            let emit = |line: &str| self.logger.log(self.channel, line, now);
-            self.lines.lock().finish(emit);
+            self.end_request();
         }
     }
 }

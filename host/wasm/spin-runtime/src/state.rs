@@ -26,6 +26,7 @@ pub(crate) struct Guest {
     pub(crate) table: ResourceTable,
     /// Key-value stores it has open.
     pub(crate) stores_open: usize,
+    output: [GuestOutput; 2],
     wasi: WasiCtx,
     http: WasiHttpCtx,
 }
@@ -38,10 +39,12 @@ impl Guest {
     ) -> wasmtime::Result<Self> {
         let mut table = ResourceTable::new();
         table.set_max_capacity(RESOURCES_MAX);
+        let stdout = GuestOutput::new(&permissions.logger, Channel::Stdout);
+        let stderr = GuestOutput::new(&permissions.logger, Channel::Stderr);
         let mut wasi = WasiCtxBuilder::new();
         wasi.envs(&permissions.environment)
-            .stdout(GuestOutput::new(&permissions.logger, Channel::Stdout))
-            .stderr(GuestOutput::new(&permissions.logger, Channel::Stderr))
+            .stdout(stdout.clone())
+            .stderr(stderr.clone())
             // Sockets are linked because standard libraries import them, but all use is denied.
             .allow_tcp(false)
             .allow_udp(false)
@@ -57,9 +60,15 @@ impl Guest {
             outbound,
             table,
             stores_open: 0,
+            output: [stdout, stderr],
             wasi: wasi.build(),
             http,
         })
+    }
+
+    /// Logs the rest of a request's output. The instance's next request has limits of its own.
+    pub(crate) fn end_request(&self) {
+        self.output.iter().for_each(GuestOutput::end_request);
     }
 }
 

@@ -80,9 +80,7 @@ pub fn run(
     if args.state.state.is_some() || args.advertise.is_some() {
         tracing::warn!("--state and --advertise have no effect on a Spin application");
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
+    let runtime = kgents_memory::runtime(&mut tokio::runtime::Builder::new_multi_thread())?;
     let ended = runtime.block_on(serve_until_stopped(args, from, context));
     runtime.shutdown_timeout(Duration::from_secs(1));
     ended.map(|()| ExitCode::SUCCESS)
@@ -102,6 +100,8 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
     let address = listener.local_addr()?;
     let serving = serving(&app, address);
     let runner = start(app, &args.spin, context, address).await?;
+    // This thread composed the components, and is not a worker of the runtime.
+    kgents_memory::purge();
     let (stop, stopping) = signal::channel(false);
     let answering = runner.clone();
     let (close, is_closing) = signal::channel(false);

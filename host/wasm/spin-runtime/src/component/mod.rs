@@ -25,6 +25,10 @@ use crate::state::Guest;
 
 pub(crate) use instance_pool::{IDLE_MAX, InstancePool};
 
+/// An instance whose memory has grown by more is not reused. WebAssembly memory never shrinks, so
+/// one large request would otherwise keep its memory for as long as the instance serves.
+const GROWTH_BYTES_MAX: usize = 16 << 20;
+
 /// The reason why a component gave no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
@@ -48,6 +52,8 @@ pub(crate) struct Instance {
     proxy: Proxy,
     /// Requests it has served.
     served: u32,
+    /// The size of its memories before the first request.
+    initial_bytes: usize,
     // Declared after `store`, so the permit is released only after the memory is freed.
     pub(crate) permit: OwnedSemaphorePermit,
 }
@@ -249,7 +255,11 @@ impl LoadedComponent {
     }
 
     fn return_to_pool(&self, instance: Instance) {
-        if instance.served < self.permissions.limits.reuse.unwrap_or(0) {
+        let memory_bytes = instance.store.data().limiter.memory_bytes();
+        if memory_bytes.saturating_sub(instance.initial_bytes) > GROWTH_BYTES_MAX {
+            let component = &*self.permissions.logger.component;
+            tracing::debug!(component, memory_bytes, "not reusing a large instance");
+        } else if instance.served < self.permissions.limits.reuse.unwrap_or(0) {
             self.idle.put(instance, self.engine.idle());
         }
     }
@@ -285,6 +295,7 @@ impl LoadedComponent {
         store.epoch_deadline_async_yield_and_update(1);
         let proxy = self.pre.instantiate_async(&mut store).await?;
         Ok(Instance {
+            initial_bytes: store.data().limiter.memory_bytes(),
             store,
             proxy,
             served: 0,
@@ -316,6 +327,7 @@ async fn run_request(
     };
     instance.served = instance.served.saturating_add(1);
     let result = handle(&mut instance, call.request, head).await;
+    instance.store.data().end_request();
     RunOutcome {
         memory_refused: instance.store.data().limiter.refused(),
         instance: Some(instance),

@@ -223,7 +223,8 @@ async fn log_output_is_labelled_and_truncated() {
     // load, because the guest then runs at low priority.
     let (status, body) = answer(&runner, "/hostile/flood-logs?n=500").await;
     assert_eq!((status, body.as_str()), (StatusCode::OK, "flooded\n"));
-    let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let lines_so_far = || String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let log = lines_so_far();
     let lines: Vec<_> = log
         .lines()
         .filter(|line| line.contains("app=\"flooding\" component=\"hostile\""))
@@ -237,4 +238,17 @@ async fn log_output_is_labelled_and_truncated() {
     }
     let cut = |line: &&&str| line.contains("limit for one request exceeded");
     assert_eq!(lines.iter().filter(cut).count(), 2, "{lines:#?}");
+
+    // Each request of a reused instance has its own limit. Two of these exceed one limit together.
+    let mut reused = limited(LONG_TIMEOUT);
+    reused.limits.reuse = Some(10);
+    let mut app = crate::app(vec![reused]);
+    app.name = "reused".to_owned();
+    let runner = Runner::new(app, settings()).await.unwrap();
+    for _ in 0..3 {
+        answer(&runner, "/hostile/flood-logs?n=45").await;
+        tokio::task::yield_now().await;
+    }
+    let is_whole = |line: &&str| line.contains("app=\"reused\"") && line.contains("no play");
+    assert_eq!(lines_so_far().lines().filter(is_whole).count(), 3 * 2 * 45);
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use kgents_spin_app::{Component, Limits};
+use kgents_spin_app::{Component, GuestFile, Limits};
 use kgents_spin_runtime::Runner;
 
 use crate::{answer, ask, ask_until_in_time, hostile, run, settings, text};
@@ -60,6 +60,26 @@ async fn a_failed_instance_is_not_reused() {
         // got a new instance, and the next one gets the healthy one.
         let earlier_failures = ask_until_in_time(&runner, "/hostile/count-others").await;
         assert_eq!(text(earlier_failures).await, "0", "{path}");
+    }
+}
+
+#[tokio::test]
+async fn an_instance_whose_memory_has_grown_large_is_not_reused() {
+    for (mebibytes, is_reused) in [(8, true), (20, false)] {
+        let mut component = reused(1000);
+        component.limits.memory_bytes = 64 << 20;
+        // The guest reads the whole file before it finds that it is no text.
+        component.files.push(GuestFile {
+            path: "/large".to_owned(),
+            bytes: vec![0xff; mebibytes << 20].into(),
+        });
+        let runner = run(vec![component], settings()).await;
+        for _ in 0..5 {
+            let (_, outcome) = answer(&runner, "/hostile/file?path=/large").await;
+            assert!(outcome.starts_with("read: Err(InvalidData)"), "{outcome}");
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(count(&runner).await != "1", is_reused, "{mebibytes} MiB");
     }
 }
 
