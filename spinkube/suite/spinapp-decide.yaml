@@ -36,6 +36,6 @@ spec:
   resources:
     requests:
       cpu: 100m
-      memory: 320Mi
+      memory: 128Mi
     limits:
       memory: 3Gi

@@ -40,6 +40,6 @@ spec:
   resources:
     requests:
       cpu: 100m
-      memory: 128Mi
+      memory: 64Mi
     limits:
       memory: 1Gi

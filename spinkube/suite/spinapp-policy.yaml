@@ -36,6 +36,6 @@ spec:
   resources:
     requests:
       cpu: 100m
-      memory: 256Mi
+      memory: 96Mi
     limits:
       memory: 3Gi

@@ -36,6 +36,6 @@ spec:
   resources:
     requests:
       cpu: 100m
-      memory: 96Mi
+      memory: 64Mi
     limits:
       memory: 1Gi

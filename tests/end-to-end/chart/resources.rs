@@ -54,14 +54,14 @@ fn the_resources_of_a_decider_are_merged_over_the_defaults() {
     for (own, requests, limits) in [
         (
             "limits.cpu=2",
-            request("256Mi"),
+            request("96Mi"),
             json!({ "cpu": 2, "memory": "3Gi" }),
         ),
         ("requests.memory=1Gi", request("1Gi"), limit("3Gi")),
-        ("limits.memory=null", request("256Mi"), json!(null)),
+        ("limits.memory=null", request("96Mi"), json!(null)),
         // An inherited amount gives way.
         ("requests.memory=4Gi", request("4Gi"), limit("4Gi")),
-        ("limits.memory=200Mi", request("200Mi"), limit("200Mi")),
+        ("limits.memory=80Mi", request("80Mi"), limit("80Mi")),
     ] {
         let values = format!("spinkube.serve=true,spinkube.deciders.policy.resources.{own}");
         let objects = helm.render(&values).unwrap();
