@@ -1,6 +1,8 @@
 //! Throughput, start time and memory of Spin applications. The gateway component, with fresh and
 //! reused instances, is compared with Spin itself, the native listener and a static component.
 
+pub mod training;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -107,6 +109,7 @@ fn requests(env: &Environment, round: Duration, rounds: u32) -> Result<Table> {
             "p99 µs",
             "CPU µs/req",
             "upstream mesh CPU µs/req",
+            "CPU of both, in native calls",
         ],
     );
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -130,7 +133,8 @@ fn requests(env: &Environment, round: Duration, rounds: u32) -> Result<Table> {
             env.mesh.pid(),
             None,
         ))?;
-        table.row(usage.cells("native listener", connections));
+        let native_call = usage.own.map(|cpu| usage.microseconds_each(cpu));
+        table.row(usage.cells("native listener", connections, native_call));
         for (variant, app) in &apps {
             let behind = (variant.guest == Guest::Gateway).then(|| env.mesh.pid());
             let target = env.target(variant, app)?;
@@ -142,11 +146,11 @@ fn requests(env: &Environment, round: Duration, rounds: u32) -> Result<Table> {
                 app.pid(),
                 behind,
             ))?;
-            table.row(usage.cells(variant.name, connections));
+            table.row(usage.cells(variant.name, connections, native_call));
         }
     }
     table.note(format!(
-        "Fresh: one instance per request, as in Spin. Reused: `reuse = {REUSE}` in the manifest. \
+        "Fresh: one instance per request, as in Spin. Reused: `reuse = {REUSE}` in the manifest, as the suite has it. \
          The agent (pid {}), the mesh with its audit log, and the load generator share the machine.",
         env.agent.pid()
     ));
@@ -196,15 +200,17 @@ async fn measure(
 }
 
 impl Usage {
-    fn cells(self, name: &str, connections: usize) -> Vec<Cell> {
+    fn microseconds_each(&self, cpu: Duration) -> f64 {
+        cpu.as_secs_f64() * 1e6 / self.nanoseconds.len() as f64
+    }
+
+    /// `native_call` is the CPU time of a call to the native listener, in microseconds.
+    fn cells(self, name: &str, connections: usize, native_call: Option<f64>) -> Vec<Cell> {
         let count = self.nanoseconds.len() as f64;
-        let each = |cpu: Option<Duration>| {
-            cpu.map_or(Cell::Missing, |cpu| {
-                Cell::Number(cpu.as_secs_f64() * 1e6 / count, 1)
-            })
-        };
-        let own = each(self.own);
-        let behind = each(self.behind);
+        let cell = |number: Option<f64>| number.map_or(Cell::Missing, |n| Cell::Number(n, 1));
+        let own = self.own.map(|cpu| self.microseconds_each(cpu));
+        let behind = self.behind.map(|cpu| self.microseconds_each(cpu));
+        let native_calls = || Some((own? + behind?) / native_call?);
         let rate = count / self.took.as_secs_f64();
         let times = Times::of(self.nanoseconds);
         vec![
@@ -213,8 +219,9 @@ impl Usage {
             Cell::Number(rate, 0),
             microseconds(times.median(), 0),
             microseconds(times.quantile(0.99), 0),
-            own,
-            behind,
+            cell(own),
+            cell(behind),
+            cell(native_calls()),
         ]
     }
 }

@@ -31,11 +31,12 @@ const EXCLUDED_CRATES: [&str; 7] = [
     "sha2",
 ];
 /// A change in these makes a profile outdated.
-const SOURCES: [&str; 6] = [
+const SOURCES: [&str; 7] = [
     "Cargo.lock",
     "Cargo.toml",
     "components",
     "host",
+    "tests/bench/spin/training.rs",
     "tests/bench/workload.rs",
     "xtask/src/pgo.rs",
 ];
