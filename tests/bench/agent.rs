@@ -6,12 +6,15 @@ use std::convert::Infallible;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Either, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
@@ -39,6 +42,13 @@ pub const SHORT_MODEL: &str = "short";
 pub const LONG_MODEL: &str = "long";
 /// The length of that model's answer.
 pub const LONG_TOKENS: u64 = 1000;
+/// The provider's model that sends [`PACED_TOKENS`] one by one, as a real model does.
+pub const PACED_MODEL: &str = "paced";
+const PACED_TOKENS: u64 = 300;
+const TOKEN_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A whole response body, or a paced one.
+type Body = Either<Full<Bytes>, UnsyncBoxBody<Bytes, Infallible>>;
 
 /// The agent's process, killed on drop.
 pub struct Agent {
@@ -143,7 +153,7 @@ struct Message<'a> {
 async fn answer(
     request: Request<Incoming>,
     authority: String,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+) -> Result<Response<Body>, Infallible> {
     let tasks = request.uri().path() == TASKS;
     let is_mcp = request.uri().path() == MCP;
     let is_completion = request.uri().path() == COMPLETIONS;
@@ -176,11 +186,13 @@ struct Completion<'a> {
     model: &'a str,
 }
 
-/// Responds with events as OpenAI writes them, all at once. The answer repeats the first masked
-/// value of the request.
-fn completion(body: &[u8]) -> Response<Full<Bytes>> {
-    let tokens = match serde_json::from_slice(body) {
-        Ok(Completion { model: LONG_MODEL }) => LONG_TOKENS,
+/// Responds with events as OpenAI writes them, all at once unless the model is paced. The answer
+/// repeats the first masked value of the request.
+fn completion(body: &[u8]) -> Response<Body> {
+    let model = serde_json::from_slice(body).map_or("", |request: Completion<'_>| request.model);
+    let tokens = match model {
+        LONG_MODEL => LONG_TOKENS,
+        PACED_MODEL => PACED_TOKENS,
         _ => 1,
     };
     let event = |choices: Value, usage: Value| {
@@ -208,14 +220,29 @@ fn completion(body: &[u8]) -> Response<Full<Bytes>> {
         event(json!([]), usage),
         "data: [DONE]\n\n".to_owned(),
     ];
-    let mut response = reply(StatusCode::OK, events.concat());
+    let events = events.concat();
+    let mut response = if model == PACED_MODEL {
+        Response::new(paced(&events))
+    } else {
+        reply(StatusCode::OK, events)
+    };
     let kind = header::HeaderValue::from_static("text/event-stream");
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
     response
 }
 
+/// Sends each event after a pause.
+fn paced(events: &str) -> Body {
+    let events: Vec<String> = events.split_inclusive("\n\n").map(str::to_owned).collect();
+    let frames = stream::iter(events).then(|event| async {
+        tokio::time::sleep(TOKEN_INTERVAL).await;
+        Ok(Frame::data(Bytes::from(event)))
+    });
+    Either::Right(StreamBody::new(frames).boxed_unsync())
+}
+
 /// Responds as a stateless server of MCP 2025-06-18.
-fn mcp(request: &Value) -> Response<Full<Bytes>> {
+fn mcp(request: &Value) -> Response<Body> {
     let Some(id) = request.get("id") else {
         return reply(StatusCode::ACCEPTED, String::new());
     };
@@ -280,8 +307,8 @@ pub fn card_of(name: &str, authority: &str, path: &str) -> String {
     .to_string()
 }
 
-fn reply(status: StatusCode, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
+fn reply(status: StatusCode, body: String) -> Response<Body> {
+    let mut response = Response::new(Either::Left(Full::new(Bytes::from(body))));
     *response.status_mut() = status;
     let json = header::HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);

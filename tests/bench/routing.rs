@@ -7,11 +7,12 @@
 //! Prediction", <https://github.com/clinc/oos-eval>, CC BY 3.0.
 //!
 //! Modules: `clinc` (accuracy), `trace` (cache hit rate), `cost` (latency), `zero` (agents without
-//! examples), `large` (100,000 skills), `peer` (comparison with semantic-router).
+//! examples), `large` (100,000 skills), `peer` and `onnx` (comparisons with semantic-router and ONNX Runtime).
 
 mod clinc;
 mod cost;
 mod large;
+mod onnx;
 mod peer;
 mod trace;
 mod zero;
@@ -75,7 +76,9 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         clinc.alone(&trial, began.elapsed(), &mut quality)?;
         trace::run(&clinc, &trial, &mut repeats)?;
         cost::run(settings, &clinc, &trial, &mut costs)?;
-        if tier == Tier::Static {
+        if tier == Tier::Full {
+            tables.push(onnx::run(&clinc, &trial)?);
+        } else {
             mesh.policy.reload(&[policies(HIDING)])?;
             cost::steady_state(settings, &clinc, &trial, ", some agents hidden", &mut costs)?;
             mesh.policy.reload(&[policies(OPEN)])?;

@@ -9,7 +9,7 @@ use kgents_tests::process::Killed;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::agent::{self, Agent, LONG_MODEL, SHORT_MODEL};
+use crate::agent::{self, Agent, LONG_MODEL, PACED_MODEL, SHORT_MODEL};
 use crate::load::{Load, SERIAL, StopCondition, Target};
 use crate::mesh::{Mesh, MeshFolders};
 use crate::process;
@@ -22,6 +22,8 @@ const LONG_QUESTION: &str = "We would like to store the personal data of our cus
     more years. Do we need their consent under the GDPR? See ticket";
 /// The rule that masks secrets, as in the coding agent's guide.
 const RULE: &str = include_str!("../../reflexes/mask-secrets.yaml");
+/// Messages of 1 KB in the prompt of the paced stream, which stands for a coding agent's turn.
+pub const PACED_TURNS: usize = 200;
 /// The longest wait for a first response, or for background work to end.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -82,6 +84,11 @@ impl Workload {
             ("MCP tool", 10_000, tool),
             ("model, 1 KB in, 1 token", 3_000, masked(SHORT_MODEL, 1)),
             ("model, 20 KB in, 1,000 tokens", 64, masked(LONG_MODEL, 20)),
+            (
+                "model, 200 KB in, 300 paced tokens",
+                32,
+                masked(PACED_MODEL, PACED_TURNS),
+            ),
         ];
         let mut calls = Vec::from(calls.map(|(name, training_requests, target)| Call {
             name,
@@ -134,13 +141,15 @@ pub async fn train(binary: &Path, work: &Path) -> Result<()> {
         let requests = StopCondition::Requests(call.training_requests);
         load.run(requests).await.context(call.name)?;
     }
+    eprintln!("training: Spin gateway");
+    crate::spin::training::train(&workload.mesh, work).await?;
     workload.stop()
 }
 
-/// Makes the agent the provider of two models.
+/// Makes the agent the provider of three models.
 pub fn add_provider(folders: &MeshFolders, agent: &Agent) -> Result<()> {
     let file = folders.folder().join("mesh.yaml");
-    let models = [SHORT_MODEL, LONG_MODEL];
+    let models = [SHORT_MODEL, LONG_MODEL, PACED_MODEL];
     let provider = json!({ "url": format!("http://{}/v1", agent.authority), "models": models });
     let settings = std::fs::read_to_string(&file)?;
     let providers = json!({ "measured": provider });

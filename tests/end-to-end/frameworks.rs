@@ -157,6 +157,7 @@ fn the_python_peers_pass_the_linter() {
         return;
     };
     let fitting = root().join("components/router/conversation");
+    let onnx_peer = root().join("tests/bench/routing/onnx_peer.py");
     let mut ruff = Command::new(&python);
     let linted = ruff
         .args(["-m", "ruff", "check", "--no-cache"])
@@ -168,7 +169,7 @@ fn the_python_peers_pass_the_linter() {
         .arg(root().join("tests/clients/models"))
         .arg(root().join("host/wasm/reflex-compiler/examples"))
         .arg(root().join("docs/guides/frameworks/examples"))
-        .arg(&fitting)
+        .args([&fitting, &onnx_peer])
         .output()
         .unwrap();
     assert!(
@@ -184,6 +185,6 @@ fn the_python_peers_pass_the_linter() {
         "--ignore-missing-imports",
         "--cache-dir=/dev/null",
     ]);
-    let checked = mypy.arg(fitting).output().unwrap();
+    let checked = mypy.args([fitting, onnx_peer]).output().unwrap();
     assert!(checked.status.success(), "{checked:?}");
 }

@@ -206,9 +206,9 @@ fn ask(python: &Path, folder: &Path) -> Result<PeerResults> {
     serde_json::from_slice(&output.stdout).context("cannot parse the peer's output")
 }
 
-/// Returns a Python interpreter with the peer installed. The venv is cached in the target
+/// Returns a Python interpreter with the peers installed. The venv is cached in the target
 /// directory until the requirements change.
-fn python() -> Result<PathBuf> {
+pub fn python() -> Result<PathBuf> {
     let requirements = here().join("requirements.txt");
     let folder = crate::target()?.join("python-routing");
     let python = folder.join("bin/python");
@@ -219,7 +219,7 @@ fn python() -> Result<PathBuf> {
     }
     // Discard an interrupted installation.
     let _ = fs::remove_dir_all(&folder);
-    eprintln!("  installing {}", wanted.trim());
+    eprintln!("  installing {}", wanted.trim().replace('\n', ", "));
     run_quietly(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;
     let install = [
         "-m",
@@ -243,6 +243,6 @@ fn run_quietly(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-fn here() -> PathBuf {
+pub fn here() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("bench/routing")
 }
