@@ -8,14 +8,6 @@
 //!   [`runtime`] purges only after a second in which the process was nearly idle.
 //! - No thread can purge the pages of another. The runtime's workers purge theirs before they
 //!   sleep, and each blocking thread gets a job for that when the process becomes idle.
-//! - On Linux, the first idle second also drops the code that only the start ran from the resident
-//!   set. That happens once, so that no later burst of calls faults its code in again.
-
-#[cfg(target_os = "linux")]
-mod code_pages;
-
-#[cfg(target_os = "linux")]
-pub use code_pages::release_code_pages;
 
 use std::cell::Cell;
 use std::io;
@@ -101,8 +93,8 @@ impl<Purge: Fn() + Send + Sync + 'static> Purger<Purge> {
             tokio::time::sleep(PERIOD).await;
             let cpu = cpu_time().saturating_sub(cpu_before);
             let is_idle = cpu < began.elapsed().mul_f64(IDLE_CPU_SHARE);
-            if is_idle && self.idle_periods.fetch_add(1, Relaxed) == 0 {
-                spawn_blocking(release_program_pages);
+            if is_idle {
+                self.idle_periods.fetch_add(1, Relaxed);
             }
             if is_idle && !was_idle {
                 tracing::trace!(?cpu, "the process is idle; purging freed memory");
@@ -125,15 +117,6 @@ impl<Purge: Fn() + Send + Sync + 'static> Purger<Purge> {
                 return;
             }
         }
-    }
-}
-
-fn release_program_pages() {
-    // SAFETY: a program stays mapped.
-    #[cfg(target_os = "linux")]
-    #[expect(unsafe_code, reason = "the only way to release mapped pages")]
-    unsafe {
-        release_code_pages("/proc/self/exe".as_ref());
     }
 }
 

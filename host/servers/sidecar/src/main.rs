@@ -55,20 +55,13 @@ fn main() -> anyhow::Result<()> {
     } else {
         kgents_logging::start("info", output.json());
     }
-    let loaded = {
+    let deciders = {
         let read = |name| {
             ArtifactFiles::read(&deciders, name).context("cannot read a decider from `--deciders`")
         };
         kgents_sidecar::Deciders::load(&read("router")?.artifact(), &read("policy")?.artifact())?
     };
-    kgents_sidecar::run(&args, &data, loaded, |listening| {
-        // The policies are loaded, and evaluating them runs little of the code that parsed them.
-        // SAFETY: `run` holds the built-in deciders, and so their mappings, until it returns.
-        #[cfg(target_os = "linux")]
-        #[expect(unsafe_code, reason = "the only way to release mapped pages")]
-        unsafe {
-            kgents_memory::release_code_pages(&deciders.join("policy.cwasm"));
-        }
+    kgents_sidecar::run(&args, &data, deciders, |listening| {
         print!("{}", listening.to_string() + "\n")
     })
 }
