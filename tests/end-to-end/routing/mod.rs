@@ -6,6 +6,7 @@ mod builtin;
 mod conversations;
 mod feedback_privacy;
 mod lookup;
+mod model_file;
 mod overlap;
 mod restarts;
 mod teaching;

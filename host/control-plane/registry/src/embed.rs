@@ -80,6 +80,15 @@ impl Embedder {
         self.state.is_down.load(Ordering::Relaxed).then_some(DOWN)
     }
 
+    /// Returns the error of an installed model that has failed, unless it works again. Blocks.
+    pub fn model_error(&self) -> Option<EncodeError> {
+        let encoder = self.encoder.as_ref()?;
+        if encoder.remote().is_some() || !self.state.is_down.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.record_outcome(encoder.encode(&["name"])).err()
+    }
+
     /// Returns the encoder's metrics.
     pub fn metrics(&self) -> &EncoderMetrics {
         &self.state.metrics

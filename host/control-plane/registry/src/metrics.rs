@@ -25,7 +25,7 @@ impl EncoderMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "kgents_encoder_failures",
-            "Failed requests to the embeddings endpoint, by error code",
+            "Failures of the embeddings endpoint or the installed model, by error code",
             self.failures.clone(),
         );
         registry.register(

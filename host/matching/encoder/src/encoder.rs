@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, RwLock};
 
 use crate::batcher::Batcher;
 use crate::error::Error;
@@ -21,7 +21,7 @@ use crate::words::{Source, Word};
 const PASS_ROWS_MAX: usize = 128;
 
 /// The longest question that is batched, in tokens. A longer one gains nothing from sharing the
-/// weights, and would delay the short ones behind it in the queue.
+/// weights, and has a queue of its own, so that no short one waits behind it.
 const BATCHED_TOKENS_MAX: usize = 64;
 
 /// Maximum token vectors kept per question: about 95 English words, 50 KB.
@@ -39,6 +39,8 @@ pub struct Encoder {
     /// Idle scratch buffers, at most one per processor.
     scratches: Mutex<Vec<Scratch>>,
     questions: Batcher<Vec<Word>, Embedding>,
+    /// Only limits how many run at once. Hundreds of busy threads would starve the calls to deciders.
+    long_questions: Batcher<Vec<Word>, Embedding>,
 }
 
 impl Encoder {
@@ -57,6 +59,7 @@ impl Encoder {
         let mut bytes = Vec::with_capacity(length.min(FILE_BYTES_MAX) as usize);
         let read = (&file).take(FILE_BYTES_MAX).read_to_end(&mut bytes);
         read.map_err(unreadable)?;
+        let file = RwLock::new(file);
         let path = path.to_owned();
         let encoder = Encoder::new(Model::parse(&bytes, Source::File { file, path })?);
         check_digest("the packed model", &bytes, encoder.pinned().packed_sha256)?;
@@ -80,6 +83,7 @@ impl Encoder {
             processors,
             scratches: Mutex::default(),
             questions: Batcher::new(processors, PASS_ROWS_MAX),
+            long_questions: Batcher::new(processors, 0),
         }
     }
 
@@ -129,13 +133,13 @@ impl Encoder {
     pub fn encode_question(&self, text: &str) -> Result<Embedding, Error> {
         let words = self.words(text)?;
         let tokens = words.len();
-        let vector = if tokens <= BATCHED_TOKENS_MAX {
-            let pass = |texts: &[Vec<Word>]| self.pass_with_tokens(texts);
-            self.questions.run(words, tokens, pass)
+        let queue = if tokens <= BATCHED_TOKENS_MAX {
+            &self.questions
         } else {
-            self.pass_with_tokens(&[words]).pop()
+            &self.long_questions
         };
-        Ok(or_zeros(vector))
+        let pass = |texts: &[Vec<Word>]| self.pass_with_tokens(texts);
+        Ok(or_zeros(queue.run(words, tokens, pass)))
     }
 
     /// Embeds `texts` in order, with identical results and less CPU than one at a time.

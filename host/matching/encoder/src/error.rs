@@ -15,7 +15,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// The packed file no longer has the content that was loaded.
-    #[error("model `{}` was overwritten or became unreadable while in use; run `kgents encoder install` and restart", path.display())]
+    #[error("model `{}` was overwritten or became unreadable while in use; run `kgents encoder install`", path.display())]
     Changed {
         /// Path of the model file.
         path: PathBuf,

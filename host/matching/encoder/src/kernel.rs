@@ -1,6 +1,6 @@
-//! The SIMD kernels of the forward pass and of vector scans, selected for the CPU at run time.
+//! The SIMD kernels of the forward pass, selected for the CPU at run time.
 //!
-//! `unsafe` is here and in the modules below it, nowhere else. All paths give the same bits: products
+//! `unsafe` is here, in the modules below and in `scans`, nowhere else. All paths give the same bits: products
 //! are of integers, whose sums do not depend on their order, and float code is never fused or
 //! reordered by the compiler, however wide its vectors are.
 
@@ -17,14 +17,8 @@ use std::sync::LazyLock;
 mod avx512;
 #[cfg(target_arch = "aarch64")]
 mod neon;
-#[cfg(target_arch = "x86_64")]
-mod scans;
 
 use crate::model::PANEL;
-use crate::sketch::Bounds;
-use crate::vector::Scan;
-#[cfg(target_arch = "x86_64")]
-use scans::{bounds_avx2, scan_above_avx2, scan_avx2};
 
 /// Bytes of a panel for one pair of inputs: two weights of each output.
 const PAIR_BYTES: usize = 2 * PANEL;
@@ -39,7 +33,7 @@ pub struct Kernel(Instructions);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Instructions {
-    /// AVX-512 with VNNI. Scans are limited by memory, so they use AVX2.
+    /// AVX-512 with VNNI, and AVX2.
     #[cfg(target_arch = "x86_64")]
     Avx512,
     #[cfg(target_arch = "x86_64")]
@@ -129,36 +123,10 @@ impl Kernel {
         }
     }
 
-    /// Scores a query against stored rows. All kernels give identical results.
-    pub(crate) fn scan(self, scan: Scan<'_>) {
-        match self.0 {
-            #[cfg(target_arch = "x86_64")]
-            // SAFETY: either `Kernel` is only made where AVX2 was detected.
-            Instructions::Avx512 | Instructions::Avx2 => unsafe { scan_avx2(scan) },
-            _ => scan.compute(),
-        }
-    }
-
-    /// Scans only the rows whose upper bound exceeds `threshold`.
-    pub(crate) fn scan_above(self, threshold: f32, scan: Scan<'_>) {
-        match self.0 {
-            #[cfg(target_arch = "x86_64")]
-            // SAFETY: either `Kernel` is only made where AVX2 was detected.
-            Instructions::Avx512 | Instructions::Avx2 => unsafe {
-                scan_above_avx2(threshold, scan)
-            },
-            _ => scan.compute_above(threshold),
-        }
-    }
-
-    /// Computes upper bounds on cosines from sketches. All kernels give identical results.
-    pub(crate) fn bounds(self, bounds: Bounds<'_>) {
-        match self.0 {
-            #[cfg(target_arch = "x86_64")]
-            // SAFETY: either `Kernel` is only made where AVX2 was detected.
-            Instructions::Avx512 | Instructions::Avx2 => unsafe { bounds_avx2(bounds) },
-            _ => bounds.compute(),
-        }
+    /// Whether AVX2 was detected for this kernel.
+    #[cfg(target_arch = "x86_64")]
+    pub(crate) fn has_avx2(self) -> bool {
+        matches!(self.0, Instructions::Avx512 | Instructions::Avx2)
     }
 
     /// Multiplies rows of activations with two panels of weights. Sums wrap, but cannot overflow

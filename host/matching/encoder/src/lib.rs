@@ -6,8 +6,8 @@
 //! - `pinned`: the two models;
 //! - `tokenizer` and `wordpiece`: tokenization;
 //! - `batcher`: grouping concurrent questions;
-//! - `forward`, `attention`, `arithmetic` (floats) and `kernel` (integers, the only `unsafe`): inference;
-//! - `vector`, `sketch` and `query`: storing and scoring vectors;
+//! - `forward`, `attention`, `arithmetic` (floats) and `kernel` (integers): inference;
+//! - `vector`, `sketch`, `query` and `scans`: storing and scoring vectors;
 //! - `safetensors`, `pack`, `model` and `words`: converting the published weights, and loading the
 //!   result;
 //! - `whitening`: preparing vectors for search.
@@ -34,6 +34,7 @@ mod pack;
 mod pinned;
 mod query;
 mod safetensors;
+mod scans;
 mod sketch;
 mod tokenizer;
 mod vector;

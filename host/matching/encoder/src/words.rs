@@ -3,13 +3,15 @@
 //!
 //! A text needs one row per token, so the table stays in the model's file. The file is read and not
 //! mapped, because truncating a mapped file kills the process. A checksum of each row detects a
-//! file that was overwritten after its digest was verified.
+//! file that was overwritten after its digest was verified. The path is then opened again, so that
+//! reinstalling the model needs no restart.
 
 use std::fs::File;
 use std::hash::BuildHasher;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::{PoisonError, RwLock};
 
 use foldhash::quality::FixedState;
 
@@ -27,7 +29,7 @@ pub(crate) struct Word {
 #[derive(Debug)]
 pub(crate) enum Source {
     /// The open file, which may be deleted or renamed.
-    File { file: File, path: PathBuf },
+    File { file: RwLock<File>, path: PathBuf },
     /// A copy of the file's bytes.
     Memory(Box<[u8]>),
 }
@@ -73,19 +75,32 @@ impl Words {
                 values = row.copied().unwrap_or(values);
             }
             Source::File { file, path } => {
-                let changed = |source| Error::Changed {
+                let read = |file: &File| read_row(file, offset, expected);
+                let reopen = |_| {
+                    let reopened = File::open(path)?;
+                    let row = read(&reopened)?;
+                    *file.write().unwrap_or_else(PoisonError::into_inner) = reopened;
+                    Ok(row)
+                };
+                let row = read(&file.read().unwrap_or_else(PoisonError::into_inner));
+                values = row.or_else(reopen).map_err(|source| Error::Changed {
                     path: path.clone(),
                     source,
-                };
-                file.read_exact_at(&mut values, offset as u64)
-                    .map_err(changed)?;
-                if checksum(&values) != expected {
-                    return Err(changed(io::Error::other("checksum mismatch")));
-                }
+                })?;
             }
         }
         Ok(Word { values, scale })
     }
+}
+
+/// Reads the row at `offset`, which must have the `expected` checksum.
+fn read_row(file: &File, offset: usize, expected: u32) -> io::Result<[u8; DIMENSIONS]> {
+    let mut row = [0; DIMENSIONS];
+    file.read_exact_at(&mut row, offset as u64)?;
+    if checksum(&row) != expected {
+        return Err(io::Error::other("checksum mismatch"));
+    }
+    Ok(row)
 }
 
 fn checksum(row: &[u8; DIMENSIONS]) -> u32 {

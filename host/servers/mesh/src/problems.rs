@@ -47,7 +47,7 @@ pub enum Subject {
     Settings,
     /// Agents and MCP servers.
     Agents,
-    /// The embeddings endpoint.
+    /// The embeddings endpoint, or the installed model.
     Encoder,
     /// Reflexes.
     Reflexes,
@@ -126,6 +126,11 @@ impl Inspector {
             let message = format!("`deciders.{name}` is not in force: {problem}");
             let fix = "correct the replacement, or remove the key from mesh.yaml";
             Some(warning(Subject::Settings, message, fix))
+        }));
+        problems.extend(self.registry.embedder().model_error().map(|error| {
+            let message = format!("the running mesh routes by keywords only: {error}");
+            let fix = "put the model back at that path, or install one and restart the mesh";
+            warning(Subject::Encoder, message, fix)
         }));
         let refused = self.registry.refused_by_encoder().join(", ");
         if !refused.is_empty() {

@@ -148,6 +148,8 @@ fn a_model_file_that_changes_in_use_gives_an_error_and_never_another_vector() {
             "{error}"
         );
     }
+    // An installation makes a new file.
+    std::fs::remove_file(&path).unwrap();
     std::fs::write(&path, &bytes).unwrap();
     assert_eq!(ask().unwrap(), wanted);
 
