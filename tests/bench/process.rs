@@ -20,6 +20,12 @@ pub fn cpu_of_tree(pid: u32) -> Option<Duration> {
     Some(cpu_with_children(pid)? + running)
 }
 
+/// The process that serves an application's requests. `spin up` leaves that to a child.
+pub fn server(pid: u32) -> u32 {
+    let child = children(pid).and_then(|children| children.first().copied());
+    child.unwrap_or(pid)
+}
+
 /// The running children of a process's main thread.
 pub fn children(pid: u32) -> Option<Vec<u32>> {
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;

@@ -143,7 +143,7 @@ fn requests(env: &Environment, round: Duration, rounds: u32) -> Result<Table> {
                 connections,
                 round,
                 rounds,
-                app.pid(),
+                process::server(app.pid()),
                 behind,
             ))?;
             table.row(usage.cells(variant.name, connections, native_call));

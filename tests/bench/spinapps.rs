@@ -109,9 +109,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
 
 /// Samples the application's memory while `load` runs. `load` returns its number of successes.
 fn measure(app: &App, load: impl FnOnce() -> Result<u32> + Send) -> Result<[Cell; 4]> {
-    // `spin up` serves from a child.
-    let children = process::children(app.pid()).unwrap_or_default();
-    let pid = children.first().copied().unwrap_or(app.pid());
+    let pid = process::server(app.pid());
     let memory = || process::memory(pid).context("no /proc");
     let charged = || memory().map(|memory| memory.anonymous + memory.page_tables);
     let start = memory()?.peak;

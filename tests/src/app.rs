@@ -174,6 +174,8 @@ fn spin_command(spin: &Path, folder: &Path) -> Command {
     let mut command = Command::new(spin);
     command.arg("up");
     command.arg("--state-dir").arg(folder.join("state"));
+    // Spin caches compiled code there, and would otherwise never start cold.
+    command.env("XDG_CACHE_HOME", folder.join("cache"));
     // `spin up` serves from a child, `spin trigger`, which outlives it unless both are killed.
     command.process_group(0);
     command
