@@ -304,9 +304,9 @@ groups:
         annotations:
           summary: "The status lacks rates or alerts"
           description: >-
-            The status lacks rates while the audit log is read, or alerts while the decider `agents` fails.
+            The status lacks rates while the audit log is read or damaged, or alerts while the decider `agents` fails.
           action: >-
-            After a start, wait. Otherwise correct the decider, or give the server more CPU.
+            After a start, wait. Otherwise verify the log, correct the decider, or add CPU.
           command: kgents status
       - alert: KgentsUsageUnpriced
         expr: >-

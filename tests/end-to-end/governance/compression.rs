@@ -94,6 +94,24 @@ fn compressed_segments_are_searched_proved_copied_and_restored() {
 }
 
 #[test]
+fn the_status_names_a_damaged_segment_instead_of_waiting_for_it() {
+    let _folder = keep_state_in_folder();
+    let mut mesh = Mesh::with(setup(&format!("audit: {{ {SEALING} }}"), &[]));
+    until_compressed(&mesh);
+    mesh.stop();
+    let path = mesh.data().join("audit").join(file_name(0, Part::Log));
+    let mut stored = fs::read(&path).unwrap();
+    let middle = stored.len() / 2;
+    stored[middle] ^= 0xff;
+    fs::write(&path, stored).unwrap();
+    mesh.up();
+    until("the alert", || {
+        let alerts = mesh.json(&["status"])["alerts"].to_string();
+        alerts.contains("kgents audit verify").then_some(())
+    });
+}
+
+#[test]
 fn segments_stay_plain_until_the_setting_allows_compression() {
     let _folder = keep_state_in_folder();
     let yaml = |compress| format!("audit: {{ {SEALING}, compress: {compress} }}");

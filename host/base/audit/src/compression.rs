@@ -14,7 +14,6 @@ use std::io::{self, ErrorKind};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 use crate::disk::{Disk, DiskFile, read_exactly, read_up_to};
-use crate::replay::Span;
 use crate::segment::{Part, file_name, temporary_name};
 pub use file::SegmentFile;
 use table::SeekTable;
@@ -43,23 +42,31 @@ pub(crate) fn is_compressed(file: &dyn DiskFile) -> io::Result<bool> {
     Ok(read_up_to(file, 0, MAGIC.len())? == MAGIC)
 }
 
+/// A segment to compress.
+#[derive(Clone, Copy)]
+pub(crate) struct Finished {
+    pub(crate) number: u64,
+    /// The length of its header, after which the records start.
+    pub(crate) header_bytes: u64,
+}
+
 /// Replaces a finished segment with its compressed form, unless it is compressed or has no records.
 /// Before each write, `may_write` gets the size that the new file will have, and can refuse it.
 pub(crate) fn compress(
     disk: &dyn Disk,
-    span: &Span,
+    segment: Finished,
     may_write: impl Fn(u64) -> io::Result<()>,
 ) -> io::Result<Option<Compressed>> {
-    let name = file_name(span.number, Part::Log);
+    let name = file_name(segment.number, Part::Log);
     let plain = disk.open(&name)?;
-    if plain.length()? <= span.start || is_compressed(&*plain)? {
+    if plain.length()? <= segment.header_bytes || is_compressed(&*plain)? {
         return Ok(None);
     }
-    let temporary = temporary_name(span.number);
+    let temporary = temporary_name(segment.number);
     // Remove any leftover file, since `create` fails if one exists.
     let _ = disk.remove(&temporary);
     let replaced = disk.create(&temporary).and_then(|mut stored| {
-        let sizes = write(&*plain, span.start, &mut *stored, may_write)?;
+        let sizes = write(&*plain, segment.header_bytes, &mut *stored, may_write)?;
         disk.rename(&temporary, &name)?;
         disk.sync_dir().map(|()| Some(sizes))
     });
@@ -138,7 +145,7 @@ fn decode(stored: &mut &[u8]) -> io::Result<Vec<u8>> {
     plain.ok_or_else(|| invalid(format!("it expands to more than {FRAME_BYTES} bytes")))
 }
 
-/// An error that [`Failure::is_altered`](crate::Failure::is_altered) reports as damage.
+/// An error that `Failure::is_altered` reports as damage.
 fn invalid(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why)
 }

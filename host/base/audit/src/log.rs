@@ -242,7 +242,11 @@ impl Log {
                 Ok(())
             }
         };
-        compression::compress(self.disk(), &span, may_write)
+        let finished = compression::Finished {
+            number: span.number,
+            header_bytes: span.start,
+        };
+        compression::compress(self.disk(), finished, may_write)
             .map_err(|error| Failure::new("compress", &file_name(segment, Part::Log), error).into())
     }
 

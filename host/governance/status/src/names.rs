@@ -45,7 +45,7 @@ kgents_types::open_enum! {
         RetentionFailing = "RetentionFailing",
         /// A sidecar was refused for its join token.
         SidecarNotJoined = "SidecarNotJoined",
-        /// The audit trail is still being read, or the `agents` decider fails.
+        /// The audit trail is still being read or is damaged, or the `agents` decider fails.
         StatusStale = "StatusStale",
         /// Model calls used something that has no price.
         UsageUnpriced = "UsageUnpriced",

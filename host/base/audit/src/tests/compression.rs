@@ -190,7 +190,10 @@ async fn a_closed_log_compresses_nothing() {
 async fn records_become_durable_during_a_compression() {
     let disk = written(30);
     let (log, _) = open_log(&disk);
-    let span = crate::replay::Span::of(&chain::load(&disk).unwrap().links[0]);
+    let finished = crate::compression::Finished {
+        number: 0,
+        header_bytes: chain::load(&disk).unwrap().links[0].start,
+    };
     let _replacing = log.lock_finished_segments();
     let runtime = tokio::runtime::Handle::current();
     let append = |_| {
@@ -198,7 +201,7 @@ async fn records_become_durable_during_a_compression() {
         runtime.block_on(durable).map_err(std::io::Error::other)
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| crate::compression::compress(&disk, &span, append).unwrap());
+        scope.spawn(|| crate::compression::compress(&disk, finished, append).unwrap());
     });
     assert!(stored(&disk).starts_with(&MAGIC));
     assert_eq!(all(&disk).len(), 31);

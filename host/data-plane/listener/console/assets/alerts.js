@@ -39,7 +39,7 @@ function cause({ name, message }, { agents, at_ms }) {
     case "ProposalBacklog": return anchor(link("proposals"), "Review the proposals");
     case "ReflexesNotInForce": return anchor(link("signals"), "Show the reflexes");
     case "SidecarNotJoined": return anchor(link("audit", { outcome: "denied", all: "on" }), "Show the denied requests");
-    case "StatusStale": return "The mesh is still reading its audit trail.";
+    case "StatusStale": return "After a start, wait. Otherwise the mesh's log has the cause.";
     case "UsageUnpriced": return "Add the price to the provider's prices or features in mesh.yaml, and restart the mesh.";
     default: return "The mesh's log has the cause.";
   }

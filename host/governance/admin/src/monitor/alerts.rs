@@ -112,6 +112,10 @@ impl Statuses {
     }
 
     fn of_staleness(&self, status: &Status, has_decider_failed: bool) -> Condition {
+        if self.follower.state.lock().is_unreadable {
+            let message = "the audit trail cannot be read; run `kgents audit verify`";
+            return Condition::when(AlertName::StatusStale, true, message);
+        }
         let is_unchecked = |warning: &upkeep::Warning| warning.cause == upkeep::Cause::Decider;
         let is_detection_failing = self.follower.state.lock().detection_failed_ms.is_some();
         if has_decider_failed || is_detection_failing || self.upkeep.lock().iter().any(is_unchecked)

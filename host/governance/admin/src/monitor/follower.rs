@@ -67,6 +67,8 @@ pub(crate) struct State {
     calls: Calls,
     /// When the decider last failed to judge the new events, unless it has succeeded since.
     pub detection_failed_ms: Option<u64>,
+    /// Whether the last batch met a record that it could not read.
+    pub is_unreadable: bool,
     pub activity: Activity,
     pub metering: Metering,
     pub unpriced: Unpriced,
@@ -89,6 +91,7 @@ impl Follower {
             next: 0,
             calls: Calls::limited(UNPAIRED_MAX),
             detection_failed_ms: None,
+            is_unreadable: false,
             activity: Activity::default(),
             metering: Metering::default(),
             unpriced: Unpriced::default(),
@@ -120,7 +123,10 @@ impl Follower {
         let clock = self.handles.context.clock();
         loop {
             let follower = Arc::clone(&self);
-            match tokio::task::spawn_blocking(move || follower.read_batch()).await {
+            let read = tokio::task::spawn_blocking(move || follower.read_batch()).await;
+            self.state.lock().is_unreadable =
+                matches!(&read, Ok(Err(error)) if !error.is_unreachable());
+            match read {
                 Ok(Ok(true)) => {}
                 Ok(Err(error)) if error.is_unreachable() => {
                     tracing::warn!("cannot reach the database, so the status is stale; retrying");

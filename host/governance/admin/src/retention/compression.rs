@@ -66,7 +66,12 @@ fn compress(handles: &Handles, segment: u64) -> Result<(), kgents_audit::Error> 
     let disk = disk.filter(|space| space.total_bytes > 0 && state.database().is_none());
     let room_bytes = disk.map_or(u64::MAX, |space| space.free_bytes / 2);
     if let Some(sizes) = handles.log.compress(segment, room_bytes)? {
-        tracing::debug!(segment, ?sizes, "compressed an audit segment");
+        tracing::info!(
+            segment,
+            plain_bytes = sizes.plain_bytes,
+            stored_bytes = sizes.stored_bytes,
+            "compressed an audit segment"
+        );
     }
     Ok(())
 }

@@ -133,8 +133,11 @@ fn embedded_code_can_be_loaded_again_while_it_runs_and_afterwards() {
 }
 
 #[test]
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 fn embedded_code_runs_in_place_where_it_is_not_writable_and_its_traps_are_caught() {
+    if !cfg!(all(target_os = "linux", target_arch = "x86_64")) {
+        println!("skipped: in-place: only x86-64 Linux runs code from the executable");
+        return;
+    }
     let wasm = component("health", TEXT);
     let code = leak(&precompile::compile(&engine(), &wasm).unwrap(), 0);
     let health = load_in_place(&wasm, code);
