@@ -88,6 +88,9 @@ impl App {
         };
         if !has_own_state {
             command.env(suite::COMPILE_CACHE, suite::compile_cache());
+        } else if matches!(runtime, Runtime::Spin(_)) {
+            // Spin caches compiled code there, and would otherwise never start cold.
+            command.env("XDG_CACHE_HOME", state.join("cache"));
         }
         if !args.contains(&"--listen") {
             let port = match runtime {
@@ -174,8 +177,6 @@ fn spin_command(spin: &Path, folder: &Path) -> Command {
     let mut command = Command::new(spin);
     command.arg("up");
     command.arg("--state-dir").arg(folder.join("state"));
-    // Spin caches compiled code there, and would otherwise never start cold.
-    command.env("XDG_CACHE_HOME", folder.join("cache"));
     // `spin up` serves from a child, `spin trigger`, which outlives it unless both are killed.
     command.process_group(0);
     command
