@@ -1,4 +1,4 @@
-//! What a request leaves in the memory of a gateway's instance, which the next caller gets.
+//! A reused gateway instance leaks no data between requests.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
