@@ -86,6 +86,7 @@ tests:
       - { series: 'kgents_status_alert{alert="DatabaseUnreachable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="DecidersUnreachable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="DiskFilling",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="EncoderFailing",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="LoopDetected",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="NoStandby",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="PoliciesInvalid",mesh_cluster="eu"}', values: 1x40 }
@@ -98,7 +99,7 @@ tests:
       - { series: 'up{job="kgents"}', values: 1x40 }
       - { series: kgents_spans_dropped_total, values: 0x40 }
     promql_expr_test:
-      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 23 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 24 }] }
   - name: a missing nucleus and lost spans fire
     interval: 1m
     input_series:

@@ -202,6 +202,18 @@ groups:
           action: >-
             Free or add disk space, or shorten `audit.retention` in mesh.yaml and restart the mesh.
           command: kgents check
+      - alert: KgentsEncoderFailing
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="EncoderFailing"}) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Questions are routed by keywords only"
+          description: >-
+            The embeddings endpoint does not answer, or the sentence encoder's file was overwritten. The mesh routes
+            questions by keywords only, which is less accurate.
+          action: >-
+            Repair the endpoint, or run `kgents encoder install`. The alert ends with the next new question.
+          command: kgents check
       - alert: KgentsLoopDetected
         expr: >-
           max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="LoopDetected"}) == 1

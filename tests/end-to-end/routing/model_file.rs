@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use kgents_tests::{Mesh, Setup};
+use kgents_tests::{Mesh, Setup, until};
 
 use super::{Agents, OFFICE, route};
 
@@ -27,13 +27,17 @@ fn check_names_an_overwritten_model_and_a_new_copy_needs_no_restart() {
     mesh.until_trained(|model| model["encoder"].is_string());
     let is_reported = || mesh.cli(&["check"]).stdout.contains("overwritten");
     let degraded = |text| route(&mesh.client(), text)["degraded"].take();
+    let has_alert = || mesh.cli(&["status"]).stdout.contains("EncoderFailing");
+    assert!(!has_alert());
 
     fs::write(&path, "").unwrap();
     assert!(degraded("will there be snow in Parma").is_string());
     assert!(is_reported());
+    until("the alert", || has_alert().then_some(()));
 
     fs::remove_file(&path).unwrap();
     fs::copy(&installed, &path).unwrap();
     assert!(!is_reported());
     assert!(degraded("how cold does it get in Tartu").is_null());
+    until("the alert's end", || (!has_alert()).then_some(()));
 }

@@ -31,6 +31,8 @@ kgents_types::open_enum! {
         DecidersUnreachable = "DecidersUnreachable",
         /// The disk, or `audit.capacity`, is nearly full.
         DiskFilling = "DiskFilling",
+        /// The embeddings endpoint or the installed model fails.
+        EncoderFailing = "EncoderFailing",
         /// A request reached a loop limit.
         LoopDetected = "LoopDetected",
         /// No replica can take over from the leader.

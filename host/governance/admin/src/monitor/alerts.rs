@@ -139,7 +139,7 @@ impl Statuses {
             .anomalies(|name| directory.agent(name).is_some())
     }
 
-    fn of_components(&self, status: &Status) -> [Condition; 5] {
+    fn of_components(&self, status: &Status) -> [Condition; 6] {
         let silent = status.peers.iter().filter(|peer| peer.state != "live");
         let silent: Vec<String> = silent.map(|peer| peer.cluster.clone()).collect();
         let down = status.components.iter().filter(|one| one.problem.is_some());
@@ -160,6 +160,11 @@ impl Statuses {
                 AlertName::DecidersUnreachable,
                 format!("deciders that are down: {}", down.join(", ")),
                 down,
+            ),
+            Condition::when(
+                AlertName::EncoderFailing,
+                self.handles.registry.embedder().failure().is_some(),
+                "the encoder fails, so questions are routed by keywords only; see the log",
             ),
             Condition::when(
                 AlertName::RetentionFailing,
