@@ -111,7 +111,7 @@ nucleus:
   topologySpreadConstraints: []
   resources:
     # The CPU and memory that the nucleus requests.
-    requests: { cpu: 100m, memory: 128Mi }
+    requests: { cpu: 100m, memory: 160Mi }
     # The resource limits of the nucleus.
     limits: { memory: 2Gi }
   # Environment variables, such as the secrets that a card's `credentials` name.
@@ -173,7 +173,7 @@ sidecar:
   # `kgents.io/sidecar-memory-limit`.
   resources:
     # The CPU and memory that each sidecar requests.
-    requests: { cpu: 50m, memory: 40Mi }
+    requests: { cpu: 50m, memory: 48Mi }
     # The resource limits of each sidecar.
     limits: { cpu: "1", memory: 256Mi }
   # Fields of the container's security context, such as `runAsUser` (default: 65532).
