@@ -125,28 +125,26 @@ fn requests(env: &Environment, round: Duration, rounds: u32) -> Result<Table> {
         .map(|variant| Ok((variant, env.start(&variant)?)))
         .collect::<Result<Vec<(Variant, App)>>>()?;
     for connections in [1, 32, 256] {
-        let usage = runtime.block_on(measure(
-            &native,
-            connections,
-            round,
-            rounds,
-            env.mesh.pid(),
-            None,
-        ))?;
-        let native_call = usage.own.map(|cpu| usage.microseconds_each(cpu));
-        table.row(usage.cells("native listener", connections, native_call));
+        let mut cases = vec![Case::new("native listener", native.clone(), env.mesh.pid())];
         for (variant, app) in &apps {
-            let behind = (variant.guest == Guest::Gateway).then(|| env.mesh.pid());
             let target = env.target(variant, app)?;
-            let usage = runtime.block_on(measure(
-                &target,
-                connections,
-                round,
-                rounds,
-                process::server(app.pid()),
-                behind,
-            ))?;
-            table.row(usage.cells(variant.name, connections, native_call));
+            cases.push(Case {
+                behind: (variant.guest == Guest::Gateway).then(|| env.mesh.pid()),
+                ..Case::new(variant.name, target, process::server(app.pid()))
+            });
+        }
+        // In turns, because the machine's speed drifts.
+        for _ in 0..rounds {
+            for case in &mut cases {
+                runtime.block_on(case.measure(connections, round))?;
+            }
+        }
+        let native_call = cases.first().and_then(|case| {
+            let [own, _] = case.cpu_us();
+            own
+        });
+        for case in cases {
+            table.row(case.cells(connections, native_call));
         }
     }
     table.note(format!(
@@ -162,59 +160,62 @@ fn requests(env: &Environment, round: Duration, rounds: u32) -> Result<Table> {
     Ok(table)
 }
 
-/// Time and CPU used by one side.
-struct Usage {
-    took: Duration,
-    nanoseconds: Vec<u32>,
-    own: Option<Duration>,
-    behind: Option<Duration>,
-}
-
-async fn measure(
-    target: &Target,
-    connections: usize,
-    round: Duration,
-    rounds: u32,
+/// One way to serve a request, and its sums over all rounds.
+struct Case {
+    name: &'static str,
+    target: Target,
     pid: u32,
+    /// The mesh's process, if requests go on to the mesh.
     behind: Option<u32>,
-) -> Result<Usage> {
-    let mut load = Load::open(target, connections).await?;
-    load.run(StopCondition::Time(round / 4)).await?;
-    let cpu = |pid: Option<u32>| pid.and_then(process::cpu);
-    let before = (cpu(Some(pid)), cpu(behind));
-    let mut usage = Usage {
-        took: Duration::ZERO,
-        nanoseconds: Vec::new(),
-        own: None,
-        behind: None,
-    };
-    for _ in 0..rounds {
-        let Round { took, nanoseconds } = load.run(StopCondition::Time(round)).await?;
-        usage.took += took;
-        usage.nanoseconds.extend(nanoseconds);
-    }
-    let since = |before: Option<Duration>, pid| cpu(pid)?.checked_sub(before?);
-    usage.own = since(before.0, Some(pid));
-    usage.behind = since(before.1, behind);
-    Ok(usage)
+    load: Round,
+    /// Of `pid` and of `behind`.
+    cpu: [Option<Duration>; 2],
 }
 
-impl Usage {
-    fn microseconds_each(&self, cpu: Duration) -> f64 {
-        cpu.as_secs_f64() * 1e6 / self.nanoseconds.len() as f64
+impl Case {
+    fn new(name: &'static str, target: Target, pid: u32) -> Self {
+        Self {
+            name,
+            target,
+            pid,
+            behind: None,
+            load: Round::default(),
+            cpu: [None; 2],
+        }
+    }
+
+    /// Runs one round, after a warm-up.
+    async fn measure(&mut self, connections: usize, time: Duration) -> Result<()> {
+        let mut load = Load::open(&self.target, connections).await?;
+        load.run(StopCondition::Time(time / 8)).await?;
+        let cpu_so_far = || [Some(self.pid), self.behind].map(|pid| process::cpu(pid?));
+        let before = cpu_so_far();
+        let round = load.run(StopCondition::Time(time)).await?;
+        for ((sum, before), after) in self.cpu.iter_mut().zip(before).zip(cpu_so_far()) {
+            let spent = || after?.checked_sub(before?);
+            *sum = spent().map(|spent| sum.unwrap_or_default() + spent);
+        }
+        self.load.took += round.took;
+        self.load.nanoseconds.extend(round.nanoseconds);
+        Ok(())
+    }
+
+    /// The CPU time of a request in microseconds, in the order of `cpu`.
+    fn cpu_us(&self) -> [Option<f64>; 2] {
+        let count = self.load.nanoseconds.len() as f64;
+        self.cpu.map(|cpu| Some(cpu?.as_secs_f64() * 1e6 / count))
     }
 
     /// `native_call` is the CPU time of a call to the native listener, in microseconds.
-    fn cells(self, name: &str, connections: usize, native_call: Option<f64>) -> Vec<Cell> {
-        let count = self.nanoseconds.len() as f64;
+    fn cells(self, connections: usize, native_call: Option<f64>) -> Vec<Cell> {
+        let count = self.load.nanoseconds.len() as f64;
         let cell = |number: Option<f64>| number.map_or(Cell::Missing, |n| Cell::Number(n, 1));
-        let own = self.own.map(|cpu| self.microseconds_each(cpu));
-        let behind = self.behind.map(|cpu| self.microseconds_each(cpu));
+        let [own, behind] = self.cpu_us();
         let native_calls = || Some((own? + behind?) / native_call?);
-        let rate = count / self.took.as_secs_f64();
-        let times = Times::of(self.nanoseconds);
+        let rate = count / self.load.took.as_secs_f64();
+        let times = Times::of(self.load.nanoseconds);
         vec![
-            Cell::text(name),
+            Cell::text(self.name),
             Cell::text(connections.to_string().as_str()),
             Cell::Number(rate, 0),
             microseconds(times.median(), 0),
