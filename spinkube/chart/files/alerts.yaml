@@ -209,10 +209,11 @@ groups:
         annotations:
           summary: "Questions are routed by keywords only"
           description: >-
-            The embeddings endpoint does not answer, or the sentence encoder's file was overwritten. The mesh routes
+            The embeddings endpoint fails, or the sentence encoder's file was overwritten. The mesh routes
             questions by keywords only, which is less accurate.
           action: >-
-            Repair the endpoint, or run `kgents encoder install`. The alert ends with the next new question.
+            Repair the endpoint, or run `kgents encoder install`. The alert ends once the encoder has embedded another
+            question.
           command: kgents check
       - alert: KgentsLoopDetected
         expr: >-
@@ -316,9 +317,11 @@ groups:
         annotations:
           summary: "The status lacks rates or alerts"
           description: >-
-            The status lacks rates while the audit log is read or damaged, or alerts while the decider `agents` fails.
+            The status has no rates while the audit log is still being read, or is damaged. Some alerts are missing
+            while the decider `agents` fails.
           action: >-
-            After a start, wait. Otherwise verify the log, correct the decider, or add CPU.
+            After a start, wait. Otherwise the status names the cause: run `kgents audit verify` for a damaged log,
+            correct a failing decider, or give the server more CPU if reading is slow.
           command: kgents status
       - alert: KgentsUsageUnpriced
         expr: >-
