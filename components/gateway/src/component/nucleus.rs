@@ -1,11 +1,12 @@
 //! HTTP client for the nucleus: a streamed `/v1/exchange` call, or a request from `proxy`.
 
 use std::sync::LazyLock;
+use std::time::Instant;
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use kgents_codecs::exchange_reader::{ExchangeReader, Step};
 use kgents_codecs::exchange_wire::{self, ExchangeRequest, WireError};
-use kgents_codecs::ingress::{HEARTBEAT_AFTER, NucleusError};
+use kgents_codecs::ingress::{HEARTBEAT_AFTER, NucleusError, READY_PATH};
 use kgents_codecs::passthrough;
 use kgents_codecs::reply::JSON;
 use kgents_types::Operation;
@@ -15,7 +16,8 @@ use spin_sdk::wit::wasi::http0_2_0::types::{FutureIncomingResponse, RequestOptio
 
 use super::incoming::Head;
 use super::outgoing::fields;
-use super::wait::{ReadError, Reader, Writer};
+use super::wait::{ReadError, Reader, Writer, within};
+use crate::retry;
 use crate::setup::{AUTHORIZATION, Setup};
 
 /// The environment variable with this component's digest; see `spin.toml`.
@@ -62,7 +64,7 @@ pub async fn ask(
         Some(_) => HeaderMap::new(),
         None => passthrough::origin_headers(&head.headers, head.host.as_deref()),
     };
-    let mut answer = call(setup, headers, &exchange).await?;
+    let mut answer = call(setup, head, headers, &exchange).await?;
     drop(exchange);
     let step = answer.step().await?;
     Ok((answer, step))
@@ -70,6 +72,7 @@ pub async fn ask(
 
 async fn call(
     setup: &Setup,
+    head: &Head,
     mut headers: HeaderMap,
     exchange: &ExchangeRequest,
 ) -> Result<Answer, NucleusError> {
@@ -77,25 +80,8 @@ async fn call(
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(body.len()));
     headers.insert(AUTHORIZATION, setup.authorization.clone());
-    let request = request(setup, &Method::Post, exchange_wire::PATH, headers)?;
-    let writer = request.body().ok().and_then(Writer::new);
-    let mut writer =
-        writer.ok_or_else(|| unreachable("the runtime did not provide a request body"))?;
-    // Buffer as much as fits before sending, so that head and body leave together.
-    let written = writer.begin(&body).unwrap_or_default();
-    let rest = body.get(written..).unwrap_or_default();
-    let pending = if rest.is_empty() {
-        writer.finish();
-        send(request)?
-    } else {
-        let pending = send(request)?;
-        // A write error is not fatal: the nucleus may refuse before reading the whole body.
-        if writer.write(rest).await.is_ok() {
-            writer.finish();
-        }
-        pending
-    };
-    let response = response_head(pending)?;
+    let build = || request(setup, &Method::Post, exchange_wire::PATH, headers.clone());
+    let response = send_whole(head, build, &body).await?;
     let status = response.status();
     if status != StatusCode::OK.as_u16() {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
@@ -107,6 +93,53 @@ async fn call(
         _response: response,
         lines: ExchangeReader::new(exchange_wire::LINE_BYTES_MAX),
     })
+}
+
+/// Sends the request that `build` makes for the caller's request `head`, and waits for the response
+/// head. Tries again while no connection can be made, unless `head` is the readiness probe.
+pub async fn send_whole(
+    head: &Head,
+    build: impl Fn() -> Result<OutgoingRequest, NucleusError>,
+    body: &[u8],
+) -> Result<IncomingResponse, NucleusError> {
+    let began = Instant::now();
+    loop {
+        let pending = send_with(build()?, body).await?;
+        let code = match outcome(pending)? {
+            Ok(response) => return Ok(response),
+            Err(code) => code,
+        };
+        let may_pass = is_not_connected(&code) && head.path() != READY_PATH;
+        let Some(delay) = retry::delay(began.elapsed()).filter(|_| may_pass) else {
+            return Err(classify(&code));
+        };
+        within(delay, std::future::pending::<()>()).await;
+    }
+}
+
+async fn send_with(
+    request: OutgoingRequest,
+    body: &[u8],
+) -> Result<FutureIncomingResponse, NucleusError> {
+    if body.is_empty() {
+        return send(request);
+    }
+    let writer = request.body().ok().and_then(Writer::new);
+    let mut writer =
+        writer.ok_or_else(|| unreachable("the runtime did not provide a request body"))?;
+    // Buffer as much as fits before sending, so that head and body leave together.
+    let written = writer.begin(body).unwrap_or_default();
+    let rest = body.get(written..).unwrap_or_default();
+    if rest.is_empty() {
+        writer.finish();
+        return send(request);
+    }
+    let pending = send(request)?;
+    // A write error is not fatal: the nucleus may refuse before reading the whole body.
+    if writer.write(rest).await.is_ok() {
+        writer.finish();
+    }
+    Ok(pending)
 }
 
 /// Serializes a call. A buffer that grows is copied each time, so it starts with room for a model
@@ -166,27 +199,40 @@ pub fn send(request: OutgoingRequest) -> Result<FutureIncomingResponse, NucleusE
         .map_err(|code| unreachable(&format!("{code:?}")))
 }
 
-/// Waits for the response head. It blocks, since the request has nothing else to do meanwhile.
+/// Waits for the response head.
 pub fn response_head(pending: FutureIncomingResponse) -> Result<IncomingResponse, NucleusError> {
+    outcome(pending)?.map_err(|code| classify(&code))
+}
+
+/// Blocks, since the request has nothing else to do meanwhile.
+fn outcome(
+    pending: FutureIncomingResponse,
+) -> Result<Result<IncomingResponse, ErrorCode>, NucleusError> {
     pending.subscribe().block();
-    match pending.get() {
-        Some(Ok(response_head)) => response_head.map_err(|code| classify(&code)),
-        Some(Err(())) | None => Err(unreachable("the runtime did not provide the response")),
-    }
+    let outcome = pending.get().and_then(Result::ok);
+    outcome.ok_or_else(|| unreachable("the runtime did not provide the response"))
+}
+
+/// Whether the nucleus's address is known, but no connection was made.
+fn is_not_connected(code: &ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::ConnectionRefused
+            | ErrorCode::ConnectionTimeout
+            | ErrorCode::DestinationUnavailable
+            | ErrorCode::DestinationIpUnroutable
+    )
 }
 
 /// Classifies an error by whether the request may have reached the nucleus.
 fn classify(code: &ErrorCode) -> NucleusError {
     let reason = format!("{code:?}");
     match code {
-        ErrorCode::ConnectionRefused
-        | ErrorCode::ConnectionTimeout
-        | ErrorCode::DnsTimeout
+        _ if is_not_connected(code) => NucleusError::Unreachable(reason),
+        ErrorCode::DnsTimeout
         | ErrorCode::DnsError(_)
         | ErrorCode::DestinationNotFound
-        | ErrorCode::DestinationUnavailable
         | ErrorCode::DestinationIpProhibited
-        | ErrorCode::DestinationIpUnroutable
         | ErrorCode::HttpRequestDenied
         | ErrorCode::HttpRequestUriInvalid => NucleusError::Unreachable(reason),
         _ => NucleusError::Lost(reason),

@@ -7,14 +7,16 @@ use kgents_codecs::ingress::{self, NucleusError};
 use kgents_codecs::passthrough;
 use kgents_codecs::reply::{ReplyBinding, ReplyShape};
 use kgents_types::{Failure, ReplyHead};
-use spin_sdk::http::{IncomingRequest, IncomingResponse, OutgoingRequest, ResponseOutparam};
-use spin_sdk::wit::wasi::http0_2_0::types::FutureIncomingResponse;
+use spin_sdk::http::{IncomingRequest, IncomingResponse, ResponseOutparam};
 
 use super::incoming::{Head, headers};
 use super::outgoing::{self, Events};
 use super::wait::{ReadError, Reader, Writer, within};
 use super::{log_failure, nucleus, once};
 use crate::setup::Setup;
+
+/// A shorter body is kept, so that its request can be sent again. A longer one is streamed.
+const WHOLE_BYTES_MAX: usize = 64 * 1024;
 
 /// Proxies one request and its response.
 pub async fn pass(setup: &Setup, head: &Head, request: IncomingRequest, out: ResponseOutparam) {
@@ -44,49 +46,61 @@ async fn forward_request(
     if !has_body {
         headers.remove(header::CONTENT_LENGTH);
     }
-    let outgoing = nucleus::request(setup, &request.method(), &head.target, headers);
-    let outgoing = outgoing.map_err(log_failure)?;
-    let pending = if has_body {
-        send_with_body(setup, outgoing, request).await?
-    } else {
-        nucleus::send(outgoing).map_err(log_failure)?
+    let build = || nucleus::request(setup, &request.method(), &head.target, headers.clone());
+    if !has_body {
+        return nucleus::send_whole(head, build, &[])
+            .await
+            .map_err(log_failure);
+    }
+    let no_body = || {
+        log_failure(nucleus::unreachable(
+            "the runtime did not provide a body to forward",
+        ))
     };
-    nucleus::response_head(pending).map_err(log_failure)
-}
-
-/// Sends `outgoing` with the body of `request`. The first chunk, usually the whole body, leaves
-/// together with the head.
-async fn send_with_body(
-    setup: &Setup,
-    outgoing: OutgoingRequest,
-    request: &IncomingRequest,
-) -> Result<FutureIncomingResponse, Failure> {
-    let log_failure = |fault: NucleusError| log_failure(setup, &fault);
-    let reader = request.consume().ok().and_then(Reader::new);
-    let writer = outgoing.body().ok().and_then(Writer::new);
-    let (Some(mut reader), Some(mut writer)) = (reader, writer) else {
-        let fault = nucleus::unreachable("the runtime did not provide a body to forward");
-        return Err(log_failure(fault));
-    };
-    let first = match within(ingress::BODY_TIMEOUT, reader.next()).await {
-        Some(Ok(first)) => first.unwrap_or_default(),
-        Some(Err(ReadError)) => return Err(ingress::body_truncated()),
-        None => return Err(ingress::body_timed_out()),
-    };
-    let written = writer.begin(&first).unwrap_or_default();
+    let mut reader = request
+        .consume()
+        .ok()
+        .and_then(Reader::new)
+        .ok_or_else(no_body)?;
+    let reading = within(ingress::BODY_TIMEOUT, read_start(&mut reader)).await;
+    let start = reading.ok_or_else(ingress::body_timed_out)?;
+    let start = start.map_err(|ReadError| ingress::body_truncated())?;
+    if start.len() < WHOLE_BYTES_MAX {
+        return nucleus::send_whole(head, build, &start)
+            .await
+            .map_err(log_failure);
+    }
+    let outgoing = build().map_err(log_failure)?;
+    let mut writer = outgoing
+        .body()
+        .ok()
+        .and_then(Writer::new)
+        .ok_or_else(no_body)?;
     let pending = nucleus::send(outgoing).map_err(log_failure)?;
-    let rest = first.get(written..).unwrap_or_default();
-    let copying = copy_body(&mut reader, &mut writer, rest);
+    let copying = copy_body(&mut reader, &mut writer, &start);
     // Otherwise leave the body unfinished: the nucleus has stopped reading, or sees it truncated.
     if within(ingress::BODY_TIMEOUT, copying).await == Some(true) {
         writer.finish();
+    } else {
+        drop(writer);
     }
-    Ok(pending)
+    nucleus::response_head(pending).map_err(log_failure)
+}
+
+/// Reads a whole body, or at least its first [`WHOLE_BYTES_MAX`].
+async fn read_start(reader: &mut Reader) -> Result<Vec<u8>, ReadError> {
+    let mut start = reader.next().await?.unwrap_or_default();
+    while start.len() < WHOLE_BYTES_MAX
+        && let Some(chunk) = reader.next().await?
+    {
+        start.extend_from_slice(&chunk);
+    }
+    Ok(start)
 }
 
 /// Copies a body, starting with `first`. Returns whether all of it was copied.
 async fn copy_body(reader: &mut Reader, writer: &mut Writer, first: &[u8]) -> bool {
-    if !first.is_empty() && writer.write(first).await.is_err() {
+    if writer.write(first).await.is_err() {
         return false;
     }
     while let Ok(next) = reader.next().await {
