@@ -139,3 +139,24 @@ fn only_a_new_routed_call_that_reached_no_agent_moves_to_a_twin() {
     );
     us.verified();
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_call_by_name_waits_for_a_cluster_that_restarts() {
+    let [(us, _), (mut eu, agent)] = ["us", "eu"].map(cluster);
+    join(&eu, &us);
+    until("the agent of `eu`", || agent_of(&us, "gdpr--eu"));
+    let client = us.client();
+    eu.stop();
+    std::thread::scope(|threads| {
+        let call = threads.spawn(|| client.say("/agents/gdpr--eu", QUESTION));
+        until("the first attempt", || {
+            us.log().contains("CONNECTION_REFUSED").then_some(())
+        });
+        eu.up();
+        answered(call.join().unwrap());
+    });
+    let seen = agent.seen();
+    let arrivals = seen.iter().filter(|one| one.text().contains(QUESTION));
+    assert_eq!(arrivals.count(), 1);
+}

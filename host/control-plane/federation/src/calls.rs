@@ -4,21 +4,26 @@ use crate::chains::{NO_CALLER, declare, without_baggage};
 use crate::exports::is_exportable;
 use crate::federation::Federation;
 use crate::messages::{self, ClusterCall, Settlement};
+use crate::retry::{Attempt, RETRY_DELAY};
 use crate::rounds::with_peer_hint;
 use crate::view::Member;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kgents_directory::{Agent, unknown};
 use kgents_exchange::Peer;
 use kgents_peer::call::{self, PeerCall};
+use kgents_peer::server::json;
 use kgents_ports::delegation::{Amount, Token};
 use kgents_ports::primary::Primary;
 use kgents_ports::principal::{HomeCluster, Principal};
 use kgents_ports::{Action, Answer, CallContext};
+use kgents_replication::gossip::Reachability;
 use kgents_types::audit::Reason;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
-use kgents_upstream::dial::AgentTransport;
+use kgents_upstream::dial::{AgentTransport, MtlsResponse};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 /// How often one trace may cross between clusters in a row.
 const HOPS_MAX: u32 = 8;
@@ -62,6 +67,7 @@ impl ToClusters {
                 "only callers with an identity of this cluster can call another cluster",
             )
         })?;
+        let is_for_agent = matches!(target, Target::Agent(_));
         let mut call = PeerCall::new(target, &without_baggage(operation), context);
         Token::remove(&mut call.context().propagated);
         count_hop(&mut call.context().propagated)?;
@@ -75,13 +81,18 @@ impl ToClusters {
             storing.await.map_err(Failure::undelivered)?;
         }
         let message = ClusterCall::new(caller, chain, call);
-        let answer = call::send(
-            &federation.peers,
-            &member.endpoint,
-            (messages::CALL, &message),
-            context,
-        )
-        .await;
+        let body = json(&message);
+        // An operator's command reports a cluster that does not answer, and does not wait for it.
+        let posting: BoxFuture<'_, _> = if is_for_agent {
+            Box::pin(federation.post_with_retries(member, body, context.is_routed))
+        } else {
+            Box::pin(
+                federation
+                    .peers
+                    .post(&member.endpoint, messages::CALL, body),
+            )
+        };
+        let answer = call::receive(&federation.peers, &member.endpoint, posting, context).await;
         let answer = answer.map_err(|failure| explain(member, caller, failure));
         let is_undelivered = answer.as_ref().is_err_and(|failure| failure.is_undelivered);
         if let Some(ticket) = context.trace.token.filter(|_| is_undelivered) {
@@ -191,6 +202,48 @@ impl Federation {
         clusters
             .send(cluster, Target::Mesh, operation, context)
             .await
+    }
+
+    /// Posts a call. Repeats it while it provably has not reached a member that may return.
+    async fn post_with_retries(
+        &self,
+        member: &Member,
+        body: Bytes,
+        is_routed: bool,
+    ) -> Result<MtlsResponse, Failure> {
+        let began = Instant::now();
+        loop {
+            let posting = self
+                .peers
+                .post(&member.endpoint, messages::CALL, body.clone());
+            let failure = match posting.await {
+                Ok(response) => return Ok(response),
+                Err(failure) => failure,
+            };
+            let attempt = Attempt {
+                elapsed: began.elapsed(),
+                cluster: self.reachability_of(member),
+                is_routed,
+            };
+            if !attempt.is_repeated_after(&failure) {
+                return Err(failure);
+            }
+            tracing::debug!(
+                member = member.name,
+                failure.message,
+                "repeating a call that was not sent"
+            );
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    fn reachability_of(&self, member: &Member) -> Reachability {
+        let node = self.node.lock();
+        node.cluster(&member.id)
+            .map_or(Reachability::Expired, |peer| {
+                peer.contact
+                    .reachability(self.settings.timing, self.now_ms())
+            })
     }
 
     /// Returns the primary cluster, if this cluster is a replica.

@@ -2,7 +2,7 @@
 //!
 //! `rounds` drives the state machine of `kgents_replication::gossip`, and `view` is a snapshot of its
 //! members. `exports` and `imports` connect it to the registry, and `calls` carries calls both
-//! ways, with their `chains`, `shares` of caps and `stops`. `membership` joins and leaves,
+//! ways, with their `chains`, `shares` of caps, `stops` and `retry`. `membership` joins and leaves,
 //! `witnesses` cosigns audit checkpoints, [`operator`] has the commands, and `routes` is the
 //! listener for all of these.
 //!
@@ -27,6 +27,7 @@ mod imports;
 mod membership;
 pub mod messages;
 pub mod operator;
+mod retry;
 mod rounds;
 mod routes;
 mod services;

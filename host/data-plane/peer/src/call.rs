@@ -400,10 +400,11 @@ pub async fn run(handler: &HttpHandler, peer: Peer, call: Result<Call, Failure>)
     .await
 }
 
-/// Like [`send`], but the balancer chooses which of the agent's sidecars gets `operation`.
+/// Sends a [`PeerCall`] or [`Delivery`] to its path, and waits for the answer or its first line. The
+/// balancer chooses which of the agent's sidecars gets `operation`.
 ///
 /// # Errors
-/// As [`send`].
+/// As [`receive`].
 pub async fn send_to_agent(
     peers: &Peers,
     to: &Endpoint,
@@ -442,24 +443,10 @@ pub async fn send_to_agent(
         .await
 }
 
-/// Sends a [`PeerCall`] or [`Delivery`] to its path, and waits for the answer or its first line.
-///
-/// # Errors
-/// The peer's failure, or why there is no answer.
-pub async fn send(
-    peers: &Peers,
-    to: &Endpoint,
-    (path, message): (&str, &impl Serialize),
-    call_context: &CallContext<'_>,
-) -> Result<Answer, Failure> {
-    let posting = Box::pin(peers.post(to, path, json(message)));
-    receive(peers, to, posting, call_context).await
-}
-
 /// Reads the response of a call that `posting` sends.
 ///
 /// # Errors
-/// As [`send`].
+/// The peer's failure, or why there is no answer.
 pub async fn receive(
     peers: &Peers,
     to: &Endpoint,

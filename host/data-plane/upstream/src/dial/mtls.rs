@@ -1,13 +1,14 @@
 //! Posts to one sidecar or nucleus over mutual TLS.
 
 use super::body::{BodyError, read_body};
-use super::connect::{self, HttpVersion};
+use super::connect::{self, HandshakeTimeout, HttpVersion};
 use super::error::Error;
 use super::failures::request_failed;
 use super::pool::{Outgoing, Pool, PoolLimits, Reply};
 use super::{Allow, Rule};
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use kgents_http_client::{Diagnosis, source_chain};
 use kgents_types::Failure;
 use rustls::ClientConfig;
 use std::sync::Arc;
@@ -81,12 +82,26 @@ impl MtlsError {
 
     /// Its cause, as a clause about the server without its address.
     pub fn why(&self) -> String {
-        self.0.diagnosis().why
+        self.held().unwrap_or_else(|| self.0.diagnosis()).why
     }
 
     /// The failure of a request to `callee`, with its cause, and the error's sources as its detail.
     pub fn failure(&self, callee: &str) -> Failure {
-        request_failed(callee, &self.0)
+        match self.held() {
+            Some(held) => held
+                .failure(&format!("`{callee}`"))
+                .with_detail(&source_chain(&self.0))
+                .undelivered(),
+            None => request_failed(callee, &self.0),
+        }
+    }
+
+    /// A peer's port always serves TLS. A replica holds the handshake while it has no leader.
+    fn held(&self) -> Option<Diagnosis> {
+        matches!(&self.0, Error::Connect(error) if error.is::<HandshakeTimeout>()).then(|| Diagnosis {
+            cause: None,
+            why: "it accepts connections but does not answer; it may be starting, or lack a leader or its database".to_owned(),
+        })
     }
 }
 
@@ -120,5 +135,23 @@ impl MtlsResponse {
     /// If it is incomplete, or longer than `bytes_max`.
     pub async fn body(self, bytes_max: usize) -> Result<Bytes, BodyError> {
         read_body(self.0, bytes_max).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kgents_http_client::{Roots, client_config};
+
+    #[tokio::test]
+    async fn a_handshake_that_a_peer_holds_is_not_blamed_on_its_url() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("https://{}/", silent.local_addr().unwrap());
+        let client = MtlsClient::new(client_config(Roots::Empty).unwrap()).unwrap();
+        let error = client.post(url, Bytes::new()).await.err().unwrap();
+        let failure = error.failure("eu");
+        assert!(failure.message.contains("lack a leader"), "{failure:?}");
+        assert!(failure.is_undelivered);
+        assert_eq!(failure.cause(), None);
     }
 }
