@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use kgents_tests::until;
+use kgents_tests::{Mesh, Postgres, Setup, until};
 
-use super::{Pair, event_of};
+use super::{Pair, event_of, setup};
 
 fn until_in_trail(pair: &Pair, events: &[String]) {
     let names = until("every call in the trail", || {
@@ -52,6 +52,38 @@ fn calls_continue_for_a_minute_without_the_nucleus_and_are_audited_afterwards() 
     pair.until_answered();
     until_in_trail(&pair, &events);
     pair.mesh.verified();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_repeated_batch_is_not_acknowledged_while_its_first_write_waits() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let pair = Pair::in_mesh(Mesh::with(Setup {
+        args: server.arguments(&server.url()),
+        ..setup("")
+    }));
+    server.set("synchronous_standby_names", "absent");
+    server.until_true("select count(*) > 0 from pg_stat_activity where wait_event = 'SyncRep'");
+    let event = event_of(&pair.say("hello"));
+    until("the first batch to time out", || {
+        let log = pair.planner.log();
+        log.contains("cannot ship audit records").then_some(())
+    });
+    // The sidecar repeats the batch at once.
+    sleep(Duration::from_secs(2));
+    let log = pair.planner.log();
+    assert!(!log.contains("can ship audit records again"), "{log}");
+
+    server.set("synchronous_standby_names", "");
+    until_in_trail(&pair, &[event]);
+    let trail = pair.mesh.trail();
+    assert!(
+        trail
+            .iter()
+            .all(|one| one["spec"]["action"]["type"] != "GAP")
+    );
 }
 
 #[test]

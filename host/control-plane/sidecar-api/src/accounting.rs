@@ -144,8 +144,10 @@ impl Sidecars {
                 .failure_texts
                 .insert(&batch.id, &event, text);
         }
+        let lock = Arc::clone(self.batch_locks.lock().entry(batch.id.clone()).or_default());
+        let one_at_a_time = lock.lock_owned().await;
         to_completion(async move {
-            let _permit = permit;
+            let _held = (permit, one_at_a_time);
             let mut view = self.view(&principal).lock_owned().await;
             let from = match &batch.continuity {
                 Some(log) => self.reconcile(&principal, &batch, log).await?,

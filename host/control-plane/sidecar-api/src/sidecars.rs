@@ -60,6 +60,9 @@ pub struct Sidecars {
     pub(crate) progress: watch::Sender<(Arc<Snapshot>, Instant)>,
     /// By SPIFFE ID, for the identities with an active sidecar.
     pub(crate) views: Mutex<HashMap<String, SharedView>>,
+    /// By sidecar. Held from the start of a batch of its records until those are durable, so that a
+    /// repeated batch is not acknowledged on the strength of a write that may still fail.
+    pub(crate) batch_locks: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
     pub(crate) quotas: Quotas,
     pub(crate) receipt_key: ReceiptKey,
     /// Maps the hash of each recent receipt to the hash of the first record that used it.
@@ -102,6 +105,7 @@ impl Sidecars {
             published: Mutex::default(),
             progress: watch::Sender::new((Arc::default(), Instant::now())),
             views: Mutex::default(),
+            batch_locks: Mutex::default(),
             quotas: Quotas::default(),
             receipt_key: ReceiptKey::new(&secret),
             receipts: quick_cache::sync::Cache::new(RECEIPTS_MAX),
@@ -366,6 +370,9 @@ impl Sidecars {
         let active: HashSet<&String> = active.map(|member| &member.svid).collect();
         self.views.lock().retain(|svid, _| active.contains(svid));
         drop(members);
+        self.batch_locks
+            .lock()
+            .retain(|_, lock| Arc::strong_count(lock) > 1);
         self.find_endpoints();
     }
 }
