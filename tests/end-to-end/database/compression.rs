@@ -48,6 +48,7 @@ fn the_readers_of_a_database_continue_while_segments_are_compressed() {
             svid: "spiffe://eu.example/users/alice".into(),
             action: "INVOKE".into(),
             target: "parrot".into(),
+            trace_id: None,
             carried: None,
         }));
         if (number + 1) % 200 == 0 {

@@ -204,6 +204,7 @@ fn check_log(state: &State) {
                 svid: "spiffe://eu.example/users/alice".into(),
                 action: "INVOKE".into(),
                 target: "parrot".into(),
+                trace_id: None,
                 carried: None,
             });
             let position = log.append(intent).unwrap();

@@ -203,6 +203,36 @@ fn a_call_that_a_crash_of_the_mesh_cut_off_says_so_to_its_caller() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_call_that_a_crash_cut_off_is_found_by_its_trace_and_has_a_cause() {
+    const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+    let mut mesh = Mesh::with(setup("audit: {strict: true}", ""));
+    let planner = Relay::join(&mesh, "planner");
+    let message = kgents_tests::http::message("hold");
+    let _call = mesh
+        .client_of("ada")
+        .rpc_request("/agents/planner", "SendMessage", &message)
+        .header("traceparent", &format!("00-{TRACE}-00f067aa0ba902b7-00"))
+        .start();
+    planner.baggage(0);
+    mesh.kill();
+    mesh.up();
+    // More events than the mesh keeps in memory.
+    let operator = mesh.client();
+    for _ in 0..1001 {
+        operator.get("/v1/agents/planner");
+    }
+    for asker in [operator, mesh.client_of("ada")] {
+        let explained = why(&asker, TRACE);
+        assert_eq!(explained["cause"]["step"], "mesh", "{explained}");
+        assert_has(text(&explained), "The mesh restarted");
+    }
+    let of_another = mesh.client_of("bob").get(&format!("/v1/why?id={TRACE}"));
+    assert_has(of_another.text(), &format!("`{TRACE}`"));
+    assert_eq!(of_another.status, 422);
+}
+
+#[test]
 fn a_secret_of_the_agent_is_masked_in_its_own_words() {
     let mesh = Mesh::with(setup("", ""));
     let books = crashing("books");

@@ -39,7 +39,7 @@ pub fn explain(request: &Request, surroundings: &Surroundings) -> Explanation {
     let may_have_other_cause = diagnosed
         .as_ref()
         .is_none_or(|(.., diagnosis)| matches!(diagnosis.step, Step::Target | Step::Timeout));
-    let (mut lines, finding, mut next) = match diagnosed {
+    let (mut lines, mut finding, mut next) = match diagnosed {
         Some((index, call, diagnosis)) => {
             let next = remedy::after_failure(call, diagnosis.step, request.is_operator);
             let lines = describe_failure(focus, call, &diagnosis, surroundings.trend);
@@ -59,6 +59,14 @@ pub fn explain(request: &Request, surroundings: &Surroundings) -> Explanation {
     if may_have_other_cause {
         let call = cause.map_or(focus, |(_, call)| call);
         if let Some((line, advice)) = remedy::from_surroundings(call, surroundings) {
+            if finding.is_none() && focus.ending == Ending::Unknown && surroundings.has_restarted {
+                finding = Some(Finding {
+                    index: request.focus,
+                    step: Step::Mesh.name().to_owned(),
+                    name: String::new(),
+                    message: line.clone(),
+                });
+            }
             lines.push(line);
             next = Some(advice);
         }

@@ -38,6 +38,9 @@ pub struct Intent {
     pub action: ActionType,
     /// The agent or thing acted upon.
     pub target: SmolStr,
+    /// The trace that its caller named, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trace_id: Option<SmolStr>,
     /// Opaque state that must survive a crash from here on, such as the reserved budget.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub carried: Option<Box<RawValue>>,
@@ -233,6 +236,7 @@ mod tests {
                 svid: Default::default(),
                 action: ActionType::Invoke,
                 target: target.into(),
+                trace_id: None,
                 carried: None,
             })
         };
@@ -269,7 +273,7 @@ mod tests {
 
         #[test]
         fn any_intent_round_trips(event in "\\PC{1,20}", at in any::<u64>(), target in "\\PC*") {
-            let intent = Intent { event: event.into(), timestamp_ms: at, svid: target.as_str().into(), action: "X".into(), target: target.into(), carried: None };
+            let intent = Intent { event: event.into(), timestamp_ms: at, svid: target.as_str().into(), action: "X".into(), target: target.into(), trace_id: None, carried: None };
             let mut bytes = Vec::new();
             Record::Intent(intent.clone()).encode(&mut bytes).unwrap();
             let Record::Intent(decoded) = Record::decode(&bytes).unwrap() else { panic!("an intent was written") };

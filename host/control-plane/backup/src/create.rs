@@ -321,6 +321,7 @@ mod tests {
             svid: "spiffe://eu.example/users/alice".into(),
             action: "INVOKE".into(),
             target: "parrot".into(),
+            trace_id: None,
             carried: None,
         }));
         log.durable(position.unwrap()).await.unwrap();

@@ -193,6 +193,8 @@ impl Sender<'_> {
                 return Err(Rejection::OfOthers);
             }
             Record::Intent(intent) => {
+                // Nothing proves it, and `why` would prefer this call to the others of that trace.
+                intent.trace_id = None;
                 // Evaluated now, since the policies may change before a stream ends.
                 evidence.denial(&intent.target, intent.action == ActionType::Invoke, None);
                 StartedTasks::new()

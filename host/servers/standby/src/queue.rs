@@ -331,6 +331,7 @@ mod tests {
             svid: "spiffe://mesh.local/users/ada".into(),
             action: "INVOKE".into(),
             target: "x".repeat(target_bytes).into(),
+            trace_id: None,
             carried: None,
         };
         let queued = Queued {

@@ -22,6 +22,7 @@ pub(super) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
             svid,
             action,
             target,
+            trace_id,
             carried,
         }) => {
             json.text(r#"{"intent":{"event":"#, event)?;
@@ -29,6 +30,7 @@ pub(super) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
             json.text(r#","svid":"#, svid)?;
             json.text(r#","action":"#, action.as_str())?;
             json.text(r#","target":"#, target)?;
+            json.optional(r#","trace_id":"#, trace_id.as_ref())?;
             carried
         }
         Record::Outcome(Outcome { event, carried }) => {

@@ -51,6 +51,7 @@ fn intent(number: usize) -> Record {
         svid: "spiffe://kgents.io/agents/b-gent".into(),
         action: "INVOKE".into(),
         target: "l-gent".into(),
+        trace_id: None,
         carried: None,
     })
 }

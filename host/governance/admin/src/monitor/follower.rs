@@ -22,6 +22,7 @@ use prometheus_client::metrics::family::Family;
 use crate::monitor::findings::{Finding, Findings};
 use crate::monitor::outcomes::{Outcomes, Scarce};
 use crate::monitor::prices::Unpriced;
+use crate::monitor::unfinished::Unfinished;
 use crate::monitor::{Handles, tool_changes};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -78,6 +79,7 @@ pub(crate) struct State {
     /// When the end of the trail was last reached.
     pub current_ms: Option<u64>,
     pub findings: Findings,
+    pub unfinished: Unfinished,
 }
 
 /// Converts milliseconds since the Unix epoch to a timestamp.
@@ -99,6 +101,7 @@ impl Follower {
             recent: VecDeque::new(),
             current_ms: None,
             findings: Findings::default(),
+            unfinished: Unfinished::default(),
         };
         let reader = Reader {
             bookmark: None,
@@ -170,6 +173,7 @@ impl Follower {
             let mut state = self.state.lock();
             state.next = position.index() + 1;
             reader.bookmark = records.bookmark();
+            state.unfinished.note(&record);
             let Record::Outcome(Outcome { event, .. }) = record else {
                 continue;
             };

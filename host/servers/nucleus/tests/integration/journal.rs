@@ -154,6 +154,7 @@ pub fn intent(name: &str) -> Intent {
         svid: Default::default(),
         action: "INVOKE".into(),
         target: "x".into(),
+        trace_id: None,
         carried: None,
     }
 }

@@ -103,6 +103,7 @@ fn intend(journal: &Journal, cap: &Account) {
         svid: "spiffe://mesh.local/users/ada".into(),
         action: "INVOKE".into(),
         target: "planner".into(),
+        trace_id: None,
         carried: serde_json::value::to_raw_value(&effects).ok(),
     };
     journal.intend(intent, None).unwrap();

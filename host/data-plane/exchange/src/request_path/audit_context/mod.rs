@@ -112,6 +112,11 @@ impl AuditContext {
             svid: self.caller.svid(),
             action: self.action.kind.clone(),
             target: self.action.target.clone(),
+            trace_id: self
+                .trace
+                .parent_id
+                .as_ref()
+                .map(|_| self.trace.trace_id.clone()),
             carried: None,
         }
     }

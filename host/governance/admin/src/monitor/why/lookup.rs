@@ -1,11 +1,12 @@
 //! Finds the event that an id stands for, among those that the asker may read.
 
-use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_audit::{AgentAuditEvent, DecisionOutcome, Intent};
 use kgents_compliance::tree::Part;
 use kgents_compliance::{Filter, Period};
 use kgents_types::audit::{ActionType, Method, Reason};
 use kgents_types::json::clip;
 use kgents_types::{AdminOperation, Failure, FailureKind, approval_of_task};
+use smol_str::SmolStr;
 
 use super::Asker;
 use crate::monitor::follower::time;
@@ -35,9 +36,7 @@ impl Asker<'_> {
             return self.latest(start_ms, is_named).await;
         }
         let from_ms = now_ms.saturating_sub(SEARCHED_DAYS * DAY_MS);
-        // A whole `traceparent` header has the trace id as its second field.
-        let trace = id.split('-').nth(1).filter(|part| part.len() == 32);
-        let trace = trace.unwrap_or(id).to_lowercase();
+        let trace = trace_of(id);
         let id = id.to_owned();
         let wanted = trace.clone();
         let is_part = move |event: &AgentAuditEvent| {
@@ -59,6 +58,15 @@ impl Asker<'_> {
         };
         let from_ms = requests::start_ms(&latest.metadata.name).unwrap_or(from_ms);
         Ok(self.latest(from_ms, has_trace).await?.or(Some(latest)))
+    }
+
+    /// The event of the first call of this trace that a crash has cut off.
+    pub(super) fn find_cut_off(&self, id: &str) -> Option<SmolStr> {
+        let is_visible = |intent: &Intent| {
+            self.is_operator || super::calls::is_own(self.principal, &intent.svid, None)
+        };
+        let state = self.follower.state.lock();
+        state.unfinished.cut_off(&trace_of(id), is_visible)
     }
 
     /// Finds the latest message of the task that `read` has seen fail.
@@ -145,6 +153,12 @@ impl Asker<'_> {
              for {SEARCHED_DAYS} days, and a sidecar's events arrive a moment later"
         ))
     }
+}
+
+/// The trace that `id` may name. A whole `traceparent` header has the trace as its second field.
+fn trace_of(id: &str) -> String {
+    let field = id.split('-').nth(1).filter(|part| part.len() == 32);
+    field.unwrap_or(id).to_lowercase()
 }
 
 fn has_failed(event: &AgentAuditEvent) -> bool {

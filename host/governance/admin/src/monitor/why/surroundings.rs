@@ -19,7 +19,10 @@ impl Asker<'_> {
         Surroundings {
             trend: seen.and_then(|call| trend(call, events())),
             unlinked: seen.and_then(|call| unlinked(call, events())),
-            has_restarted: call.is_some_and(|call| has_restarted(call, events())),
+            has_restarted: call.is_some_and(|call| match call.ending {
+                Ending::Unknown => state.unfinished.has_recovered_since(call.start_ms),
+                _ => has_restarted(call, events()),
+            }),
         }
     }
 }
@@ -82,5 +85,5 @@ fn has_restarted<'a>(call: &Call, events: impl Iterator<Item = &'a AgentAuditEve
     let mut own = events.filter(|event| event.metadata.recorded_by.is_none());
     own.any(|event| {
         event.spec.action.kind == ActionType::Recover && start_ms(event) >= call.start_ms
-    }) && (call.ending == Ending::Unknown || own.any(|event| event.metadata.name == call.event))
+    }) && own.any(|event| event.metadata.name == call.event)
 }
