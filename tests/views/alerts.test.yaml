@@ -110,6 +110,25 @@ tests:
         exp_samples:
           - { labels: '{alertname="KgentsDown"}', value: 1 }
           - { labels: '{alertname="KgentsSpansDropped"}', value: 1 }
+  - name: a failover fires for two minutes, and a planned handover does not
+    interval: 1m
+    input_series:
+      - { series: 'kgents_failover_timestamp_seconds{job="kgents",instance="a"}', values: 0x4 stale }
+      - { series: 'kgents_failover_timestamp_seconds{job="kgents",instance="b"}', values: _x5 290x5 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="KgentsLeaderFailed"})', eval_time: 1m }
+      - expr: count(ALERTS{alertname="KgentsLeaderFailed",alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: "{}", value: 1 }]
+      - { expr: 'count(ALERTS{alertname="KgentsLeaderFailed"})', eval_time: 7m }
+  - name: a cluster that is cut off for two minutes fires
+    interval: 1m
+    input_series:
+      - { series: 'kgents_status_alert{alert="ClusterUnreachable",mesh_cluster="eu"}', values: 0 1 1 0 }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="KgentsClusterUnreachable",alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: "{}", value: 1 }]
   - name: replicas without a leader fire
     interval: 1m
     input_series:

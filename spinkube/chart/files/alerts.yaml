@@ -48,7 +48,7 @@ groups:
             the definition of a tool.
           action: >-
             The status names the caller or tool. Allowing a blocked caller, deciding on a pinned tool, or removing the key,
-            user or agent ends the alert.
+            user or agent ends the alert. For the caller `unknown`, it ends two minutes after the last such request.
           command: kgents status
       - alert: KgentsAuditFailing
         expr: max by (mesh_cluster) (kgents_status_alert{alert="AuditFailing"}) == 1
@@ -111,7 +111,7 @@ groups:
         expr: >-
           max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="ClusterUnreachable"}) == 1
           or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="ClusterUnreachable"}) == 1
-        for: 5m
+        for: 1m
         labels: { severity: warning }
         annotations:
           summary: "Another cluster is not live{{ with $labels.subject }}: {{ . }}{{ end }}"
@@ -348,6 +348,18 @@ groups:
             Check that the replica is running, and read its log. In Kubernetes, also check that the Helm value
             `networkPolicy.monitoring` admits Prometheus.
           command: kubectl -n kgents logs -l app.kubernetes.io/component=nucleus --tail 100
+      - alert: KgentsLeaderFailed
+        expr: time() - max without (instance, pod) (kgents_failover_timestamp_seconds > 0) < 120
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "A leader of the nucleus has failed, and a replica has taken over"
+          description: >-
+            In the last two minutes, the leader crashed, was killed or lost the database. The calls that it was serving
+            were cut off. A planned stop does not fire this alert.
+          action: >-
+            Read the log of the replica that failed. If Kubernetes killed it for lack of memory, raise its limit.
+          command: kubectl -n kgents logs -l app.kubernetes.io/component=nucleus --prefix --previous --tail 100
       - alert: KgentsNoLeader
         expr: sum without (instance, pod) (kgents_leader) == 0
         for: 1m

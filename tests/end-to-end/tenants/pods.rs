@@ -28,6 +28,10 @@ struct World {
 
 impl World {
     fn start() -> Self {
+        Self::with_yaml("")
+    }
+
+    fn with_yaml(yaml: &str) -> Self {
         let service = replica("service");
         let port = service
             .url
@@ -36,7 +40,7 @@ impl World {
             .next()
             .unwrap();
         let world = Self {
-            cluster: Cluster::start("", ""),
+            cluster: Cluster::start("", yaml),
             key: Key::new("AgentCard", "team", "calc"),
             authority: format!("calc.team.svc.localhost:{port}"),
             pod: replica("pod"),
@@ -100,6 +104,20 @@ fn only_the_controller_names_pods_and_only_for_the_card_that_holds_the_name() {
     world.cluster.delete(&world.key);
     world.apply_card();
     assert_eq!(world.answered_by(), "service");
+}
+
+#[test]
+fn a_pod_that_is_not_ready_is_not_probed() {
+    let world = World::with_yaml("health: { every: 200ms }");
+    let mut pods = world.pods("team");
+    let service = &mut pods[0][1][0];
+    service["not_ready"] = std::mem::replace(&mut service["ready"], json!([]));
+    world.send_pods(&pods);
+    until("the agent to fail", || {
+        let shown = world.cluster.operator.get("/v1/agents/calc").text();
+        shown.contains("no pod of `calc` is ready").then_some(())
+    });
+    assert!(world.pod.received().is_empty());
 }
 
 #[test]

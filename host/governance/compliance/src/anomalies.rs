@@ -89,6 +89,11 @@ pub struct Anomaly {
 }
 
 impl Anomaly {
+    /// Whether it is about denied requests that had no valid identity.
+    pub fn is_of_unidentified_callers(&self) -> bool {
+        self.kind == BLOCKED_CALLER && CallerRef::of(&self.caller).is_none()
+    }
+
     /// The description for people. `text` keeps the escaped name, since signed reports have it.
     pub fn display_text(&self) -> String {
         match CallerRef::of(&self.caller) {

@@ -1,6 +1,9 @@
 //! Opens the subsystems on a replica that has won the election, and resigns if that fails.
 
 use kgents_config::Config;
+use kgents_ports::clock::{Clock as _, SystemClock};
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry as Metrics;
 use tokio::task::block_in_place;
 
 use crate::candidacy::note_failure;
@@ -10,6 +13,16 @@ use crate::layers::{Inputs, Layers};
 use crate::settings::prepared::Prepared;
 use crate::standby::{self, Standby};
 use crate::{Failure, handler};
+
+/// Registers the metric from which Prometheus learns that a leader has failed.
+fn register_failover(metrics: &mut Metrics, follows_failure: bool) {
+    let now_seconds = (SystemClock.now_ms() / 1000).cast_signed();
+    metrics.register(
+        "kgents_failover_timestamp_seconds",
+        "Unix time at which this replica took over from a leader that had failed, or 0 after a planned handover. Only the leader has it",
+        ConstGauge::new(if follows_failure { now_seconds } else { 0 }),
+    );
+}
 
 impl Standby {
     /// Returns the configuration that the leader runs on, and its subsystems.
@@ -44,6 +57,11 @@ impl Standby {
             self.state.claim_caches().map_err(Failure::from)?;
             block_in_place(|| self.preloaded.store_vectors(&self.state));
             standby::register_role(&mut self.metrics, true);
+            let follows_failure = self
+                .lease
+                .as_ref()
+                .is_some_and(|lease| lease.follows_failure());
+            register_failover(&mut self.metrics, follows_failure);
         }
         let inputs = Inputs {
             config: &config,

@@ -207,7 +207,7 @@ impl Election {
         };
         self.log.note(term, holder, stance);
         match stance {
-            Stance::Campaigning(_) => self.campaign(version).await,
+            Stance::Campaigning(vacancy) => self.campaign(version, vacancy).await,
             _ => Ok(Poll::Led(Leader::default())),
         }
     }
@@ -238,7 +238,7 @@ impl Election {
     }
 
     /// Takes the lease, if it still has this version.
-    async fn campaign(&mut self, version: Version) -> io::Result<Poll> {
+    async fn campaign(&mut self, version: Version, vacancy: Vacancy) -> io::Result<Poll> {
         let pool = &self.pool;
         let sealed = pool
             .cipher
@@ -277,6 +277,7 @@ impl Election {
         Ok(Poll::Elected(Lease::start(
             Arc::clone(pool),
             epoch,
+            vacancy,
             self.candidate.clone(),
             self.heartbeat.take(),
         )))

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use tokio_postgres::types::Type;
 use tracing::debug;
 
+use super::candidacy::Vacancy;
 use super::pool::{ANOTHER_LEADS, HAS_LOST_WRITES, Pool, column};
 use super::replicas::Heartbeat;
 
@@ -49,6 +50,7 @@ pub struct Leader {
 pub struct Lease {
     shared: Arc<Shared>,
     epoch: i64,
+    vacancy: Vacancy,
     leader: Leader,
     renewing: JoinHandle<()>,
     _heartbeat: Option<Heartbeat>,
@@ -65,6 +67,7 @@ impl Lease {
     pub(super) fn start(
         pool: Arc<Pool>,
         epoch: i64,
+        vacancy: Vacancy,
         leader: Leader,
         heartbeat: Option<Heartbeat>,
     ) -> Self {
@@ -81,6 +84,7 @@ impl Lease {
         Self {
             shared,
             epoch,
+            vacancy,
             leader,
             renewing,
             _heartbeat: heartbeat,
@@ -90,6 +94,11 @@ impl Lease {
     /// The number of elections so far.
     pub const fn epoch(&self) -> i64 {
         self.epoch
+    }
+
+    /// Whether the previous leader ended or fell silent without releasing the lease.
+    pub fn follows_failure(&self) -> bool {
+        self.vacancy != Vacancy::Free
     }
 
     /// Whether this process may no longer write.

@@ -14,7 +14,7 @@ use kgents_codecs::grpc;
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
 use kgents_mcp::{Ask, Event, Service as _};
-use kgents_types::{Binding, Failure};
+use kgents_types::{Binding, Failure, FailureKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,16 @@ impl Probe for UpstreamClient {
             return detour.probe(agent);
         }
         Box::pin(async move {
-            let backends = self.backends(agent, None);
+            let mut backends = self.backends(agent, None);
+            // A starting pod's port may be that of a sidecar, which records a probe as an intrusion.
+            if backends
+                .first()
+                .is_some_and(|first| !first.replica.is_ready)
+            {
+                self.note_no_ready_pod(agent, &backends);
+                return Outcome::Unreachable;
+            }
+            backends.retain(|backend| backend.replica.is_ready);
             if let Some(backend) = backends.first().filter(|_| agent.card.program.is_some()) {
                 if let Some(program) = self.servers.program(agent) {
                     program.stop_if_hung(self.timeout_of(agent)).await;
@@ -98,6 +107,15 @@ impl Probe for UpstreamClient {
 }
 
 impl UpstreamClient {
+    fn note_no_ready_pod(&self, agent: &Agent, backends: &[Backend<'_>]) {
+        let url = backends.first().map_or("", |first| &first.interface.url);
+        let message = format!("no pod of `{}` is ready", agent.name);
+        let failure = Failure::new(FailureKind::Unreachable, message)
+            .hint("see the pods' events with `kubectl describe pod`");
+        self.last_failures
+            .record(&Explainer::new(agent, url), Source::Probe, failure);
+    }
+
     /// For operators: why the agent's listing or probe fails, or else its last failed call.
     pub fn last_failure(&self, agent: &Agent) -> Option<Failure> {
         let kept = |source| self.last_failures.get(agent, source);

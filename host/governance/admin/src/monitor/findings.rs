@@ -10,6 +10,9 @@ use kgents_types::audit::ActionType;
 use smol_str::SmolStr;
 
 const ANOMALY_MS: u64 = 3_600_000;
+/// Nobody can permit or remove a caller without an identity, so that alert ends once such requests
+/// have stopped for this long.
+const UNIDENTIFIED_MS: u64 = 2 * 60 * 1000;
 /// How long a refused join raises an alert. Kubernetes restarts a failing container at least this
 /// often.
 const JOIN_REFUSED_MS: u64 = 6 * 60 * 1000;
@@ -40,6 +43,8 @@ pub(crate) struct Findings {
     anomalies: VecDeque<Finding>,
     /// When a sidecar was last refused for lack of a valid join token, by its agent.
     refused_joins: BTreeMap<SmolStr, u64>,
+    /// When a request without a valid identity was last denied.
+    unidentified_ms: u64,
 }
 
 impl Findings {
@@ -58,6 +63,11 @@ impl Findings {
         // A sidecar must not raise or end an alert with events of its own.
         if event.metadata.recorded_by.is_some() {
             return;
+        }
+        if event.spec.agent.svid.is_empty()
+            && event.spec.decision.outcome == DecisionOutcome::Denied
+        {
+            self.unidentified_ms = read_timestamp(&event.spec.timestamp).unwrap_or(0);
         }
         match action.kind {
             ActionType::Connect
@@ -95,8 +105,12 @@ impl Findings {
 
     /// Drops what is too old, and the anomalies that no longer stand.
     pub fn expire(&mut self, now_ms: u64, stands: impl Fn(&Anomaly) -> bool) {
-        self.anomalies
-            .retain(|one| now_ms.saturating_sub(one.at_ms) < ANOMALY_MS && stands(&one.anomaly));
+        self.anomalies.retain(|one| {
+            let quiet_ms = now_ms.saturating_sub(one.at_ms.max(self.unidentified_ms));
+            let has_stopped =
+                one.anomaly.is_of_unidentified_callers() && quiet_ms >= UNIDENTIFIED_MS;
+            now_ms.saturating_sub(one.at_ms) < ANOMALY_MS && !has_stopped && stands(&one.anomaly)
+        });
         self.refused_joins
             .retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < JOIN_REFUSED_MS);
     }
@@ -176,6 +190,21 @@ mod tests {
         assert_eq!(findings.anomalies(|_| true).len(), 1);
         assert!(findings.anomalies(|_| false).is_empty());
         findings.expire(ANOMALY_MS, |_| true);
+        assert!(findings.anomalies(|_| true).is_empty());
+    }
+
+    #[test]
+    fn an_anomaly_of_callers_without_an_identity_ends_when_their_requests_stop() {
+        let mut findings = with_change();
+        findings.anomalies[0].anomaly.kind = "blocked_caller".to_owned();
+        findings.anomalies[0].anomaly.caller = "unknown".to_owned();
+        let mut refused = event("INVOKE bank DENIED");
+        refused.spec.agent.svid = SmolStr::default();
+        refused.spec.timestamp = "1970-01-01T00:01:00.000Z".into();
+        findings.note(&refused, |_| false);
+        findings.expire(60_000 + UNIDENTIFIED_MS - 1, |_| true);
+        assert_eq!(findings.anomalies(|_| true).len(), 1);
+        findings.expire(60_000 + UNIDENTIFIED_MS, |_| true);
         assert!(findings.anomalies(|_| true).is_empty());
     }
 
