@@ -4,6 +4,7 @@
 mod deciders;
 mod effects;
 mod kustomize;
+mod production;
 mod refusals;
 mod resources;
 

@@ -79,6 +79,17 @@ impl App {
         args: &[&str],
         state: Option<&Path>,
     ) -> Self {
+        Self::with_environment(runtime, manifest, variables, args, (state, &[]))
+    }
+
+    /// Like `in_folder`, with further environment variables.
+    pub fn with_environment(
+        runtime: &Runtime,
+        manifest: &Path,
+        variables: &[(&str, &str)],
+        args: &[&str],
+        (state, environment): (Option<&Path>, &[(&str, &str)]),
+    ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let has_own_state = state.is_some();
         let state = state.unwrap_or(folder.path());
@@ -102,6 +113,7 @@ impl App {
         }
         // A developer's `.env` in the checkout must not reach the application.
         command.current_dir(folder.path());
+        command.envs(environment.iter().copied());
         command.arg("-f").arg(manifest).args(args);
         for (name, value) in variables {
             let name = format!("SPIN_VARIABLE_{}", name.to_uppercase());

@@ -180,3 +180,8 @@ place of all these SpinApps. A component there runs in the nucleus, in place of 
 - name: state
   secret: { secretName: {{ include "kgents.stateSecret" . | quote }}, defaultMode: 288 }
 {{- end }}
+
+{{- /* The seconds that a stopping pod of the nucleus or the gateway gets. */ -}}
+{{- define "kgents.gracePeriod" -}}
+{{- add 30 (include "kgents.seconds" ((.Values.mesh).drain_timeout | default "10s") | ceil) -}}
+{{- end }}

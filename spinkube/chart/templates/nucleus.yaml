@@ -98,10 +98,17 @@ spec:
         {{- end }}
     spec:
       serviceAccountName: kgents
-      {{- include "kgents.pod" (list . .Values.nucleus) | nindent 6 }}
+      {{- $placement := .Values.nucleus }}
+      {{- if and $hasDatabase (not $placement.affinity) (not $placement.topologySpreadConstraints) }}
+      {{- /* The scheduler ignores both spread constraints below if the nodes have no zone. */}}
+      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "matchLabelKeys" (list "pod-template-hash") "labelSelector" (dict "matchLabels" (include "kgents.selector" "nucleus" | fromYaml)) }}
+      {{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) }}
+      {{- $placement = set (deepCopy $placement) "affinity" (dict "podAntiAffinity" $apart) }}
+      {{- end }}
+      {{- include "kgents.pod" (list . $placement) | nindent 6 }}
       {{- if or $hasDatabase (.Values.mesh).drain_timeout }}
       # Besides the drain: the `preStop` delay, up to 15 s of waiting for a leader, and the last writes.
-      terminationGracePeriodSeconds: {{ add 30 (include "kgents.seconds" ((.Values.mesh).drain_timeout | default "10s") | ceil) }}
+      terminationGracePeriodSeconds: {{ include "kgents.gracePeriod" . }}
       {{- end }}
       {{- if $hasDatabase }}
       topologySpreadConstraints:

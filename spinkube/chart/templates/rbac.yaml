@@ -67,6 +67,11 @@ rules:
   - apiGroups: [core.spinkube.dev]
     resources: [spinappexecutors]
     verbs: [create, patch]
+  # Sets the grace period of the gateway's pods.
+  - apiGroups: [apps]
+    resources: [deployments]
+    resourceNames: [kgents-gateway]
+    verbs: [patch]
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -80,7 +80,10 @@ executor:
 gateway:
   apiVersion: core.spinkube.dev/v1alpha1
   kind: SpinApp
-  metadata: { name: kgents-gateway }
+  metadata:
+    name: kgents-gateway
+    # The controller copies it to the Deployment.
+    annotations: { kgents.io/termination-grace-period-seconds: "{{ include "kgents.gracePeriod" . }}" }
   spec:
     image: {{ include "kgents.spinAppImage" (list . "gateway") }}
     components: [gateway]
@@ -117,4 +120,19 @@ metadata:
 data:
   spinkube.json: |
     {{- include "kgents.spinkube" . | fromYaml | toPrettyJson | nindent 4 }}
+{{- $apps := include "kgents.spinkube" . | fromYaml }}
+{{- range $app := concat (list $apps.gateway) (kindIs "slice" $apps.deciders | ternary $apps.deciders (list $apps.deciders)) }}
+{{- if gt (int $app.spec.replicas) 1 }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "kgents.metadata" (list $ $app.metadata.name) | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: { core.spinkube.dev/app-name: {{ $app.metadata.name }} }
+{{- end }}
+{{- end }}
 {{- end }}

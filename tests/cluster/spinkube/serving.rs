@@ -104,6 +104,8 @@ pub fn run(cluster: &Cluster, values: &str, node_ip: &str, token: &str) {
             &format!("/suite:test-{app}"),
         );
     }
+    let gateway = cluster.json(&format!("-n kgents get pod {}", pods[0]));
+    assert_eq!(gateway["spec"]["terminationGracePeriodSeconds"], 40);
     cluster.in_force("kgents", "policy/refunds");
     let address =
         cluster.kubectl("-n kgents get service kgents-gateway -o jsonpath={.spec.clusterIP}");

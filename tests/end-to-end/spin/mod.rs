@@ -4,6 +4,7 @@
 mod deciders;
 mod export;
 mod exported_deciders;
+mod pods;
 #[cfg(target_os = "linux")]
 mod reuse;
 mod up;

@@ -11,7 +11,7 @@ use kgents_client::sync::{App, GATEWAY_TOKEN_PATH, Problem, Token};
 use kgents_kubernetes_api::{Error, kinds, request};
 use kgents_spin_app::{PackOptions, Packed};
 use kube::ResourceExt as _;
-use kube::api::{ApiResource, ListParams};
+use kube::api::{ApiResource, ListParams, Patch, PatchParams};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -27,6 +27,10 @@ const TOKEN_SECRET: &str = "kgents-gateway-token";
 /// On the Secret, and on the gateway's pods so that they restart with a new token.
 const EXPIRES: &str = "kgents.io/token-expires";
 const KEY_ID: &str = "kgents.io/key-id";
+/// On the gateway's SpinApp: how many seconds its pods get to finish their calls.
+const GRACE_PERIOD: &str = "kgents.io/termination-grace-period-seconds";
+/// How long spin-operator gets to create a Deployment. After that, the next resync patches it.
+const DEPLOYMENT_WAIT_SECONDS: u32 = 5;
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 
 /// The key `spinkube.json` of the ConfigMap.
@@ -209,6 +213,39 @@ async fn reconcile(
             shared.delete(&apps, namespace, &app.name_any()).await?;
         }
     }
+    set_grace_period(shared, &config.gateway).await
+}
+
+/// Patches the Deployment of a SpinApp, which has no field for its pods' grace period. spin-operator
+/// uses server-side apply, so it keeps the patch.
+async fn set_grace_period(shared: &Shared, app: &Value) -> Result<(), Error> {
+    let text = |pointer: &str| app.pointer(pointer).and_then(Value::as_str);
+    let name = text("/metadata/name").unwrap_or_default();
+    let annotation = text(&format!(
+        "/metadata/annotations/{}",
+        GRACE_PERIOD.replace('/', "~1")
+    ));
+    let Some(seconds) = annotation else {
+        return Ok(());
+    };
+    let seconds: u64 = seconds.parse().map_err(|error| Error {
+        reason: Problem::INVALID,
+        message: format!("`{GRACE_PERIOD}` of the SpinApp {name}: {error}"),
+    })?;
+    let pod = json!({ "terminationGracePeriodSeconds": seconds });
+    let patch = Patch::Merge(json!({ "spec": { "template": { "spec": pod } } }));
+    let deployments = kinds::named("apps", "v1", "Deployment", "deployments");
+    let api = shared.api(&deployments, &shared.settings.namespace);
+    let what = format!("set the grace period of the Deployment {name}");
+    for _ in 0..DEPLOYMENT_WAIT_SECONDS {
+        match request(&what, api.patch(name, &PatchParams::default(), &patch)).await {
+            Err(error) if error.reason == Error::NOT_FOUND => {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            patched => return patched.map(drop),
+        }
+    }
+    tracing::debug!(name, "spin-operator has not created the Deployment yet");
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_listener::serve::close_after;
+use kgents_listener::serve::{accept_connections, close_after};
 use kgents_oci::Reference;
 use kgents_spin_app::{App, Packed, Route, RuntimeConfig};
 use kgents_spin_runtime::{Engine, EngineSettings, RunError, Runner, RunnerSettings};
@@ -105,7 +105,7 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
     let (stop, stopping) = signal::channel(false);
     let answering = runner.clone();
     let (close, is_closing) = signal::channel(false);
-    let accepting = tokio::spawn(serve(listener, stopping, move |request, client| {
+    let answer = move |request: http::Request<_>, client| {
         let runner = answering.clone();
         let is_closing = is_closing.clone();
         async move {
@@ -116,14 +116,21 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
             }
             response
         }
-    }));
+    };
+    let is_in_pod = std::env::var_os(crate::up::POD_VARIABLE).is_some();
+    // In a pod, the grace period limits the drain.
+    let accepting = if is_in_pod {
+        tokio::spawn(accept_connections(listener, None, stopping.into(), answer))
+    } else {
+        tokio::spawn(serve(listener, stopping, answer))
+    };
     let stop_signal = shutdown_signal();
     announce(&serving, context.output);
     stop_signal.await;
     tracing::info!("stopping");
     let drained = async {
         let _ = close.send(true);
-        if std::env::var_os(crate::up::POD_VARIABLE).is_some() {
+        if is_in_pod {
             tokio::time::sleep(POD_STOP_DELAY).await;
         }
         let _ = stop.send(true);

@@ -1,0 +1,63 @@
+//! The values of `spinkube/production`, and what the chart does for nodes that are drained.
+
+use serde_json::{Value, json};
+
+use super::{Helm, config, objects, spec};
+
+fn render(helm: &Helm, cluster: &str) -> Vec<Value> {
+    let own = format!("spinkube/production/{cluster}.yaml");
+    let files = ["-f", "spinkube/production/values.yaml", "-f", &own];
+    let text = helm.template(&files).unwrap();
+    assert!(!text.contains("# WARNING"), "{text}");
+    objects(&text)
+}
+
+#[test]
+fn a_drain_evicts_one_pod_of_each_spinapp_at_a_time() {
+    let Some(helm) = Helm::find() else { return };
+    let protected = |objects: &[Value]| -> Vec<Value> {
+        let budgets = objects
+            .iter()
+            .filter(|object| object["kind"] == "PodDisruptionBudget");
+        let labels = budgets.map(|budget| &budget["spec"]["selector"]["matchLabels"]);
+        let apps = labels.filter_map(|labels| labels.get("core.spinkube.dev/app-name"));
+        apps.cloned().collect()
+    };
+    let all = ["gateway", "router", "policy", "pheromone", "health"];
+    let expected = all.map(|name| format!("kgents-{name}"));
+    assert_eq!(protected(&render(&helm, "us")), expected);
+    // A single pod cannot be protected without blocking the drain.
+    let one_decider = helm.render("spinkube.enabled=true").unwrap();
+    assert_eq!(protected(&one_decider), ["kgents-gateway"]);
+}
+
+#[test]
+fn the_gateway_gets_the_grace_period_of_the_nucleus() {
+    let Some(helm) = Helm::find() else { return };
+    let objects = render(&helm, "eu");
+    let pod = &spec(&objects, "Deployment")["template"]["spec"];
+    assert_eq!(pod["terminationGracePeriodSeconds"], 150);
+    let gateway = &config(&objects, "kgents-spinkube", "spinkube.json")["gateway"];
+    let annotations = &gateway["metadata"]["annotations"];
+    assert_eq!(
+        *annotations,
+        json!({ "kgents.io/termination-grace-period-seconds": "150" })
+    );
+}
+
+#[test]
+fn replicas_prefer_different_nodes_also_without_zones() {
+    let Some(helm) = Helm::find() else { return };
+    let affinity =
+        |objects: &[Value]| spec(objects, "Deployment")["template"]["spec"]["affinity"].take();
+    let default = affinity(&render(&helm, "us"));
+    let terms = &default["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"];
+    assert_eq!(
+        terms[0]["podAffinityTerm"]["topologyKey"],
+        "kubernetes.io/hostname"
+    );
+
+    let own = format!("{},nucleus.affinity.nodeAffinity.own=1", super::DATABASE);
+    let replaced = affinity(&helm.render(&own).unwrap());
+    assert_eq!(replaced, json!({ "nodeAffinity": { "own": 1 } }));
+}
