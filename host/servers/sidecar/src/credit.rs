@@ -199,7 +199,7 @@ fn refusal(caller: &str, tokens: u64, shortfall: Shortfall) -> Failure {
                     "`{caller}` has {available} tokens available, but {tokens} were requested"
                 );
                 exhausted(message, available, retry_after_seconds)
-                    .hint("ask b-gent for the balance, or raise the budget in budgets/")
+                    .hint("ask b-gent for the balance, or raise the limit in the Budget")
             }
             CallerCredit::NoSidecar => {
                 let message = format!("`{caller}` has no sidecar that may call this one");

@@ -121,7 +121,7 @@ impl Leases {
                 format!(
                     "`{account}` has {available} tokens available, but {tokens} were requested"
                 ),
-                "ask b-gent for the balance, or raise the budget in budgets/",
+                "ask b-gent for the balance, or raise the limit in the Budget",
                 state.retry_after_seconds,
             )
         } else {

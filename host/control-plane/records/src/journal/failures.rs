@@ -12,7 +12,7 @@ pub(super) fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> 
     let found = ledger.account(account, now_ms);
     let hint = match ledger::user_of(account).zip(found.as_ref()) {
         Some((user, found)) => default_hint(&display_name(user), found),
-        None => "ask b-gent for the balance, or raise the budget in budgets/".to_owned(),
+        None => "ask b-gent for the balance, or raise the limit in the Budget".to_owned(),
     };
     let with_reset = || match found
         .as_ref()

@@ -19,7 +19,7 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -98,7 +98,11 @@ pub(super) fn connector_with_roots(
     let config = match roots {
         Some((config, _)) => config,
         None => client_config(Roots::System).or_else(|error| {
-            tracing::warn!(%error, "no CA certificates found, so HTTPS agents cannot be called; install ca-certificates");
+            // A process has many connectors.
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                tracing::warn!(%error, "no CA certificates found, so HTTPS agents cannot be called; install ca-certificates");
+            });
             client_config(Roots::Empty)
         })?,
     };

@@ -127,7 +127,7 @@ fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
             "USAGE",
             "--subject needs the subject's key, which is only in each cluster's data folder",
         )
-        .hint("run it there, or use GET /v1/audit/events?subject=ID"));
+        .hint("run it there, on Kubernetes with `kubectl -n kgents exec svc/kgents --`, or use GET /v1/audit/events?subject=ID"));
     }
     let key = match &args.subject {
         Some(subject) => {
