@@ -19,7 +19,7 @@ jobs:
       fail-fast: false
       matrix:
         # The empty name selects the quicker tests.
-        suite: ["", long, replicas, spin, cluster]
+        suite: ["", long, replicas, spin, cluster, cluster production]
     # The cluster is made of Debian 12's packages. It and other tests mount disks and create namespaces.
     container:
       image: rust:1-bookworm
@@ -59,4 +59,4 @@ jobs:
           spin --version
           spire-server --version
       - name: Install the other programs, and run the suite
-        run: .ci/run --no-skips ${SUITE:+"$SUITE"}
+        run: .ci/run --no-skips $SUITE

@@ -5,6 +5,7 @@
 #   node.sh IMAGE_ARCHIVE COMMAND...
 # The cluster lives in network, mount and PID namespaces of its own and ends with the command.
 # It writes to no cgroup, so resource limits are not enforced; nor are NetworkPolicies.
+# production/run.sh uses its functions for clusters of several nodes.
 # Needs root on Debian. Where it cannot run, it prints why and exits with 77.
 set -euo pipefail
 
@@ -12,7 +13,11 @@ KUBERNETES=1.34.3
 TOOLS=${XDG_CACHE_HOME:-$HOME/.cache}/kgents/cluster-$KUBERNETES
 export PATH=$TOOLS/debian/usr/bin:$TOOLS/conda/bin:$PATH:/usr/sbin
 export NODE_IP=10.77.0.1
+NODE_NAME=node
+CONTEXT=test
+# The addresses of this node's pods, and of the pods of all nodes.
 PODS=10.77.0.0/24
+CLUSTER_PODS=$PODS
 SERVICES=10.78.0.0/24
 
 unsupported() { echo "$1" >&2 && exit 77; }
@@ -28,7 +33,7 @@ await() {
 }
 
 # daemon NAME ARGUMENTS...
-daemon() { "$@" &>"$1.log" & }
+daemon() { "$@" &>"${1##*/}.log" & }
 
 has_system_packages() {
   for program in ip iptables openssl; do command -v $program >/dev/null || return; done
@@ -56,7 +61,7 @@ install_tools() {
 }
 
 prepare_namespaces() {
-  hostname node
+  hostname $NODE_NAME
   mount --make-rprivate /
   mount --make-rshared /
   if mountpoint -q /sys/fs/cgroup/unified; then umount /sys/fs/cgroup/unified; fi
@@ -70,10 +75,9 @@ prepare_namespaces() {
   done <<<$'vm/overcommit_memory 1\nkernel/panic 10\nkernel/panic_on_oops 1'
   ip link set lo up
   ip link add pods type bridge
-  ip address add $NODE_IP/24 dev pods
+  ip address add "${PODS%0/*}1/24" dev pods
   ip link set pods up
   ip route add $SERVICES dev pods
-  ip route add default dev pods
 }
 
 start_control_plane() {
@@ -88,10 +92,10 @@ start_control_plane() {
     openssl genrsa -out accounts.key 2048
   } 2>openssl.log
   {
-    kubectl config set-cluster test --server https://$NODE_IP:6443 --certificate-authority ca.crt --embed-certs
-    kubectl config set-credentials ada --client-certificate ada.crt --client-key ada.key --embed-certs
-    kubectl config set-context test --cluster test --user ada
-    kubectl config use-context test
+    kubectl config set-cluster $CONTEXT --server https://$NODE_IP:6443 --certificate-authority ca.crt --embed-certs
+    kubectl config set-credentials ada@$CONTEXT --client-certificate ada.crt --client-key ada.key --embed-certs
+    kubectl config set-context $CONTEXT --cluster $CONTEXT --user ada@$CONTEXT
+    kubectl config use-context $CONTEXT
   } >/dev/null
   daemon etcd --data-dir etcd --heartbeat-interval 20 --election-timeout 200
   daemon kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $NODE_IP \
@@ -154,18 +158,22 @@ EOF
  "evictionHard": {}, "imageGCHighThresholdPercent": 100, "syncFrequency": "3s"}
 EOF
   daemon kubelet --config kubelet.json --kubeconfig "$KUBECONFIG" --node-ip $NODE_IP
-  daemon kube-proxy --kubeconfig "$KUBECONFIG" --cluster-cidr $PODS --oom-score-adj 0 \
+  daemon kube-proxy --kubeconfig "$KUBECONFIG" --cluster-cidr $CLUSTER_PODS --oom-score-adj 0 \
     --conntrack-max-per-core 0 --conntrack-tcp-timeout-close-wait 0 --conntrack-tcp-timeout-established 0
   cat >Corefile <<EOF
 cluster.local:53 {
   bind $NODE_IP
   kubernetes cluster.local {
-    kubeconfig $KUBECONFIG test
+    kubeconfig $KUBECONFIG $CONTEXT
   }
+}
+example.com:53 {
+  bind $NODE_IP
+  hosts
 }
 EOF
   daemon coredns
-  await 120 kubectl wait node/node --for condition=Ready --timeout 1s
+  await 120 kubectl wait node/$NODE_NAME --for condition=Ready --timeout 1s
   await 60 kubectl get serviceaccount default
 }
 
@@ -186,6 +194,8 @@ spec:
         - matchExpressions: [{ key: kubernetes.io/hostname, operator: Exists }]
 EOF
 }
+
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0
 
 if [ -z "${NODE_DIR:-}" ]; then
   [ "$(id -u)" = 0 ] || unsupported "it needs root"
@@ -213,6 +223,7 @@ fi
 
 pushd "$NODE_DIR" >/dev/null
 prepare_namespaces
+ip route add default dev pods
 start_control_plane
 start_node "$1"
 create_volume

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::guarantees::{cited_tests, tests_in_checkout};
 
 /// The step that runs a suite. It fails if a test is skipped.
-const RUN_SUITE: &str = r#".ci/run --no-skips ${SUITE:+"$SUITE"}"#;
+const RUN_SUITE: &str = ".ci/run --no-skips $SUITE";
 
 fn workflow(name: &str) -> Value {
     let file = root().join(".github/workflows").join(name);
@@ -71,7 +71,7 @@ fn every_test_of_a_promise_runs_in_a_workflow() {
 #[test]
 fn the_long_suites_run_each_night_and_before_a_release_publishes() {
     let suites = suites_without_skips();
-    for suite in ["replicas", "spin", "cluster"] {
+    for suite in ["replicas", "spin", "cluster", "cluster production"] {
         assert!(suites.contains(suite), "{suite}");
     }
     let cron = workflow("suites.yml")["on"]["schedule"][0]["cron"].take();

@@ -8,6 +8,7 @@ use kgents_tests::python::python;
 use kgents_tests::{Mesh, root};
 use serde_json::json;
 
+const PRODUCTION: &str = "tests/cluster/production";
 const ANSWER: &str = "high tide is at noon";
 
 /// A running `tides.py`.
@@ -185,6 +186,18 @@ fn the_python_peers_pass_the_linter() {
         "--ignore-missing-imports",
         "--cache-dir=/dev/null",
     ]);
-    let checked = mypy.args([fitting, onnx_peer]).output().unwrap();
+    mypy.args([fitting, onnx_peer]);
+    // Without the SDKs installed, their classes and decorators have no types.
+    mypy.args(["--allow-subclassing-any", "--exclude", "test_judge"]);
+    let checked = mypy.arg(root().join(PRODUCTION)).output().unwrap();
     assert!(checked.status.success(), "{checked:?}");
+}
+
+#[test]
+fn the_judge_of_the_production_scenario_finds_each_planted_fault() {
+    if kgents_tests::process::has("python3") {
+        let mut python = Command::new("python3");
+        let test = root().join(PRODUCTION).join("test_judge.py");
+        kgents_tests::process::run(python.arg("-B").arg(test)).unwrap();
+    }
 }

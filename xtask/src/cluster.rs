@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use crate::build::{self, Scope};
 use crate::test_report::TestReport;
-use crate::workspace::{Workspace, headline, output, shell_line, step, write};
+use crate::workspace::{Profile, Workspace, headline, output, shell_line, step, write};
 use crate::{image, model, values_schema};
 
 const EXAMPLE: &str = "cluster";
@@ -37,7 +37,7 @@ pub fn run(
         report.record_skip("cluster: it needs Linux");
         return Ok(report);
     }
-    if !existing && let Some(why) = why_unsupported(workspace)? {
+    if !existing && let Some(why) = why_unsupported(workspace, "node.sh")? {
         report.record_skip(&format!("cluster: {why}"));
         return Ok(report);
     }
@@ -78,9 +78,38 @@ pub fn run(
     Ok(report)
 }
 
-/// Returns the reason why this machine cannot start a cluster, if there is one.
-fn why_unsupported(workspace: &Workspace) -> Result<Option<String>> {
-    let mut check = Command::new(workspace.root.join("tests/cluster/node.sh"));
+/// Builds optimised images, and runs the scenario `production`. Unoptimised pods would need more
+/// processors than most machines have.
+///
+/// # Errors
+/// The first step of the build that failed.
+pub fn production(workspace: &Workspace) -> Result<TestReport> {
+    let mut report = TestReport::default();
+    if let Some(why) = why_unsupported(workspace, "production/tools.sh")? {
+        report.record_skip(&format!("production: {why}"));
+        return Ok(report);
+    }
+    let workspace = &workspace.in_profile(Profile::Release);
+    build::cli(workspace, Scope::Embedded)?;
+    build::sidecar(workspace)?;
+    let mut run = Command::new(workspace.root.join("tests/cluster/production/run.sh"));
+    run.arg(image::pack(workspace)?)
+        .arg(workspace.binary("kgents"));
+    headline("production scenario");
+    let status = run
+        .status()
+        .with_context(|| format!("cannot start `{}`", shell_line(&run)))?;
+    if status.success() {
+        report.read_scenario_line("test production ... ok");
+    } else {
+        report.read_scenario_line("test production ... FAILED");
+    }
+    Ok(report)
+}
+
+/// Asks a script of `tests/cluster` why this machine cannot start its clusters.
+fn why_unsupported(workspace: &Workspace, script: &str) -> Result<Option<String>> {
+    let mut check = Command::new(workspace.root.join("tests/cluster").join(script));
     let checked = check
         .arg("check")
         .output()

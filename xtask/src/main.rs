@@ -91,7 +91,7 @@ enum Command {
     },
     /// Build, then run all but the slow tests. The last line is `N passed, N failed, N skipped`.
     #[command(
-        after_help = "Examples:\n  cargo xtask test\n  cargo xtask test a_silent_trail   (only tests whose name contains this)\n  cargo xtask test --bare   (as on a new machine)\n  cargo xtask test --spin ~/bin/spin\n  cargo xtask test all   (also the long suites)\n  cargo xtask test cluster   (with real pods; uses KUBECONFIG if it is set)\n  cargo xtask test cluster tenancy faults"
+        after_help = "Examples:\n  cargo xtask test\n  cargo xtask test a_silent_trail   (only tests whose name contains this)\n  cargo xtask test --bare   (as on a new machine)\n  cargo xtask test --spin ~/bin/spin\n  cargo xtask test all   (also the long suites)\n  cargo xtask test cluster   (with real pods; uses KUBECONFIG if it is set)\n  cargo xtask test cluster tenancy faults\n  MINUTES=60 cargo xtask test cluster production"
     )]
     Test {
         /// Run only tests whose name contains this; the other steps run too. `all` adds the long
@@ -100,7 +100,7 @@ enum Command {
         /// Collector and the conformance suites) and `cluster` (Kubernetes).
         /// `package` tests what `dist` and `image` have built.
         filter: Option<String>,
-        /// After `cluster`: run only these scenarios.
+        /// After `cluster`: run only these scenarios. `production` runs only when it is named alone.
         scenarios: Vec<String>,
         /// Spin's binary, for the tests that compare with it; default: the one on
         /// the PATH, if any.

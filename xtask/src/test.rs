@@ -64,6 +64,8 @@ pub enum Suite {
     ClusterSmoke,
     /// These Kubernetes scenarios, or all.
     Cluster(Vec<String>),
+    /// The Kubernetes scenario with two clusters, on optimised images.
+    Production,
     /// The default end-to-end tests against the built tarball, and the first scenario with the built images.
     Package,
 }
@@ -74,10 +76,17 @@ pub enum Suite {
 /// When scenarios follow another word than `cluster`.
 pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suite>> {
     use Suite::{
-        Cluster, ClusterSmoke, Default, Long, Named, OnPostgres, Package, Replicas, Spin,
-        SpinShort, ThirdParty,
+        Cluster, ClusterSmoke, Default, Long, Named, OnPostgres, Package, Production, Replicas,
+        Spin, SpinShort, ThirdParty,
     };
     Ok(match filter.as_deref() {
+        Some("cluster") if scenarios.iter().any(|name| name == "production") => {
+            ensure!(
+                scenarios.len() == 1,
+                "`production` has clusters of its own, so name no other scenario"
+            );
+            vec![Production]
+        }
         Some("cluster") => vec![Cluster(scenarios)],
         _ if !scenarios.is_empty() => {
             bail!("`test` takes one filter; only `test cluster` takes scenarios")
@@ -116,6 +125,10 @@ pub fn run(
         shipped(workspace)?;
     }
     let run_all = || {
+        // It uses nothing of the unoptimised build.
+        if suites == [Suite::Production] {
+            return count_failed_step(cluster::production(workspace));
+        }
         if workspace.lints_in_build {
             lint(workspace)?;
         } else {
@@ -149,6 +162,7 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
         Suite::SpinShort => ("spin-short", &[]),
         Suite::ThirdParty => ("third-party", &["--run-ignored=only"]),
         Suite::Package => return run_package(workspace),
+        Suite::Production => return cluster::production(workspace),
         Suite::ClusterSmoke => return cluster::run(workspace, &["smoke".to_owned()], false, None),
         Suite::Cluster(scenarios) => {
             let existing = std::env::var_os("KUBECONFIG").is_some();

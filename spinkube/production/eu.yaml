@@ -1,0 +1,15 @@
+# Helm values of the cluster `eu`, to use after values.yaml.
+mesh:
+  cluster: eu
+  trust_domain: eu.example.com
+  region: eu-frankfurt
+  providers:
+    llm:
+      url: http://llm.models/v1
+      models: [small]
+      region: eu-frankfurt
+ingress:
+  host: mesh.eu.example.com
+federation:
+  advertise: federation.eu.example.com:8425
+  joinSecret: invitation
