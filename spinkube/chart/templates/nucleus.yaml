@@ -156,7 +156,9 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 2
-            timeoutSeconds: 2
+            {{- /* A new leader holds its connections while it opens the state. If it left the Service then,
+                   they would be refused. Three timeouts last as long as callers wait. */}}
+            timeoutSeconds: {{ if $hasDatabase }}10{{ else }}2{{ end }}
           livenessProbe:
             httpGet: { path: /healthz, port: http }
             timeoutSeconds: 5

@@ -61,3 +61,12 @@ fn replicas_prefer_different_nodes_also_without_zones() {
     let replaced = affinity(&helm.render(&own).unwrap());
     assert_eq!(replaced, json!({ "nodeAffinity": { "own": 1 } }));
 }
+
+#[test]
+fn a_new_leader_stays_in_the_service_for_as_long_as_callers_wait() {
+    let Some(helm) = Helm::find() else { return };
+    let pod = &spec(&render(&helm, "us"), "Deployment")["template"]["spec"];
+    let probe = &pod["containers"][0]["readinessProbe"];
+    let failures = probe["failureThreshold"].as_u64().unwrap_or(3);
+    assert!(failures * probe["timeoutSeconds"].as_u64().unwrap() >= 30);
+}

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// How long after the start of an outage calls still wait: an election and the next leader's start.
 const FAILOVER_TIME: Duration = Duration::from_secs(10);
-/// The same while requests time out, as they do at a standby that holds them. Other callers of a
+/// The same once a request has timed out, as it does at a standby that holds it. Other callers of a
 /// standby wait at least as long.
 const HELD_TIME: Duration = Duration::from_secs(30);
 /// A request that fails later than this was not refused.
@@ -26,7 +26,8 @@ const DRAIN_TIME: Duration = Duration::from_secs(25);
 pub struct Reachability {
     /// The time of the first failed request since the last answer.
     down_since: watch::Sender<Option<Instant>>,
-    /// Whether the last request has failed by a timeout.
+    /// Whether a request of this outage has failed by a timeout. A refusal after that may be from a
+    /// replica that has stopped while the next leader starts.
     is_held: AtomicBool,
     /// Since when each response has ended its connection.
     closing_since: watch::Sender<Option<Instant>>,
@@ -39,8 +40,11 @@ impl Reachability {
 
     /// Notes whether a request that was `sent` at this time got a response.
     pub fn note(&self, is_answered: bool, sent: Instant) {
-        self.is_held
-            .store(sent.elapsed() > HELD_AFTER, Ordering::Relaxed);
+        // A long poll that the outage has ended was not held.
+        let was_sent_in_outage = self.down_since.borrow().is_some_and(|since| since <= sent);
+        if is_answered || (was_sent_in_outage && sent.elapsed() > HELD_AFTER) {
+            self.is_held.store(!is_answered, Ordering::Relaxed);
+        }
         if self.is_up() != is_answered {
             tracing::debug!(
                 is_up = is_answered,
@@ -157,13 +161,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_waits_longer_while_a_standby_holds_requests() {
+    async fn a_call_waits_longer_once_a_standby_has_held_a_request() {
+        let nucleus = Reachability::default();
+        let lost = Instant::now();
+        nucleus.note(false, lost);
+        sleep(HELD_AFTER * 2).await;
+        nucleus.note(false, lost);
+        // The replica that has stopped refuses the next request.
+        nucleus.note(false, Instant::now());
+        assert!(!nucleus.wait_through_failover().await);
+        assert_eq!(lost.elapsed(), HELD_TIME);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_poll_that_a_crash_has_ended_does_not_count_as_held() {
         let nucleus = Reachability::default();
         let sent = Instant::now();
-        tokio::time::sleep(HELD_AFTER * 2).await;
+        sleep(HELD_AFTER * 2).await;
         nucleus.note(false, sent);
         let lost = Instant::now();
         assert!(!nucleus.wait_through_failover().await);
-        assert_eq!(lost.elapsed(), HELD_TIME);
+        assert_eq!(lost.elapsed(), FAILOVER_TIME);
     }
 }
