@@ -19,6 +19,9 @@ CONTEXT=test
 PODS=10.77.0.0/24
 CLUSTER_PODS=$PODS
 SERVICES=10.78.0.0/24
+# Short periods make a test faster, and cost processor time for each node and pod.
+ETCD_HEARTBEAT_MS=20
+POD_SYNC_SECONDS=3
 
 unsupported() { echo "$1" >&2 && exit 77; }
 
@@ -33,7 +36,8 @@ await() {
 }
 
 # daemon NAME ARGUMENTS...
-daemon() { "$@" &>"${1##*/}.log" & }
+# The kernel shares the processors between sessions, so busy pods do not starve a daemon that has its own.
+daemon() { setsid "$@" &>"${1##*/}.log" & }
 
 has_system_packages() {
   for program in ip iptables openssl; do command -v $program >/dev/null || return; done
@@ -97,7 +101,7 @@ start_control_plane() {
     kubectl config set-context $CONTEXT --cluster $CONTEXT --user ada@$CONTEXT
     kubectl config use-context $CONTEXT
   } >/dev/null
-  daemon etcd --data-dir etcd --heartbeat-interval 20 --election-timeout 200
+  daemon etcd --data-dir etcd --heartbeat-interval $ETCD_HEARTBEAT_MS --election-timeout $((10 * ETCD_HEARTBEAT_MS))
   daemon kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $NODE_IP \
     --service-cluster-ip-range $SERVICES --authorization-mode RBAC --client-ca-file ca.crt \
     --tls-cert-file tls.crt --tls-private-key-file tls.key --kubelet-preferred-address-types InternalIP \
@@ -155,7 +159,7 @@ EOF
  "cgroupsPerQOS": false, "enforceNodeAllocatable": [], "oomScoreAdj": 0,
  "featureGates": {"InPlacePodVerticalScaling": false},
  "protectKernelDefaults": true, "failSwapOn": false,
- "evictionHard": {}, "imageGCHighThresholdPercent": 100, "syncFrequency": "3s"}
+ "evictionHard": {}, "imageGCHighThresholdPercent": 100, "syncFrequency": "${POD_SYNC_SECONDS}s"}
 EOF
   daemon kubelet --config kubelet.json --kubeconfig "$KUBECONFIG" --node-ip $NODE_IP
   daemon kube-proxy --kubeconfig "$KUBECONFIG" --cluster-cidr $CLUSTER_PODS --oom-score-adj 0 \

@@ -24,6 +24,7 @@ from a2a.server.routes import create_agent_card_routes, create_jsonrpc_routes
 from a2a.server.tasks import TaskStore, TaskUpdater
 from a2a.types import a2a_pb2 as a2a
 from records import AGENT_TOKENS, MODEL_TOKENS
+from sse_starlette.sse import AppStatus
 from starlette.applications import Starlette
 
 SIDECAR = "http://127.0.0.1:8422"
@@ -112,6 +113,8 @@ class Executor(AgentExecutor):
 
 
 def application(name: str, tasks: Path, record_arrival: Recorder) -> Starlette:
+    # Otherwise SIGTERM ends the SDK's streams at once.
+    AppStatus.disable_automatic_graceful_drain()
     interface = {"url": "http://localhost:8080/", "protocol_binding": "JSONRPC", "protocol_version": "1.0"}
     card = a2a.AgentCard(name=name, supported_interfaces=[interface], capabilities={"streaming": True})
     executor = Executor(name, record_arrival)

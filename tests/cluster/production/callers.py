@@ -178,27 +178,28 @@ USERS = {
     "intern": "research",
     "reviewer": "finance",
 }
-LIMITED_EVERY_SECONDS = 5
-# The user of each kind of flow, and the mean seconds between its starts.
+LIMITED_EVERY_SECONDS = 12
+# The user of each kind of flow, and the mean seconds between its starts. The three nodes, their 70 pods
+# and this load must fit on two cores.
 LOAD: list[tuple[Steps, str, float]] = [
-    (named, "shop-app", 2),
-    (named_abroad, "shop-app", 3),
-    (routed, "shop-app", 4),
-    (local_chain, "shop-app", 6),
-    (chain_abroad_and_back, "shop-app", 8),
-    (long_task, "shop-app", 40),
-    (agent_stream, "shop-app", 12),
-    (masked_stream, "shop-app", 4),
-    (tool, "shop-app", 6),
-    (approved_tool, "shop-app", 20),
-    (review, "reviewer", 4),
-    (eu_data_in_eu, "shop-app", 15),
-    (eu_data_to_us, "shop-app", 30),
-    (crawl, "researcher", 6),
-    (crawl, "student", 6),
-    (screened, "researcher", 30),
-    (other_tenant, "researcher", 20),
-    (closed_port, "researcher", 30),
+    (named, "shop-app", 4),
+    (named_abroad, "shop-app", 6),
+    (routed, "shop-app", 10),
+    (local_chain, "shop-app", 15),
+    (chain_abroad_and_back, "shop-app", 20),
+    (long_task, "shop-app", 60),
+    (agent_stream, "shop-app", 30),
+    (masked_stream, "shop-app", 10),
+    (tool, "shop-app", 15),
+    (approved_tool, "shop-app", 40),
+    (review, "reviewer", 5),
+    (eu_data_in_eu, "shop-app", 30),
+    (eu_data_to_us, "shop-app", 60),
+    (crawl, "researcher", 10),
+    (crawl, "student", 10),
+    (screened, "researcher", 60),
+    (other_tenant, "researcher", 40),
+    (closed_port, "researcher", 60),
     (limited_user, "intern", LIMITED_EVERY_SECONDS),
     (limited_agent, "researcher", LIMITED_EVERY_SECONDS),
 ]

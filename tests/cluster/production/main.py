@@ -19,6 +19,7 @@ from pathlib import Path
 import callers
 import judge
 import observe
+import priorities
 from clients import User
 from install import install
 from operations import Operator
@@ -178,6 +179,7 @@ async def scenario(kgents: Path, seed: int, minutes: float) -> bool:
     tokens = int(minutes * 60 * BUDGET_SHARE / callers.LIMITED_EVERY_SECONDS) * MODEL_TOKENS
     evidence = new_evidence(tokens)
     link = await asyncio.create_subprocess_exec(sys.executable, SCENARIO / "link.py", str(seed), start_new_session=True)
+    prioritising = asyncio.create_task(priorities.favour_serving_pods())
     try:
         await install(us, eu)
         await set_budgets(clusters, {"tokens": tokens})
@@ -192,6 +194,7 @@ async def scenario(kgents: Path, seed: int, minutes: float) -> bool:
     print_figures(evidence)
     has_passed = passes(evidence)
     await prove_the_judge(clusters, users)
+    prioritising.cancel()
     return has_passed
 
 

@@ -97,7 +97,7 @@ class Operator:
         async def is_noticed() -> None:
             expect("KgentsAgentCallsFailing", await firing_alerts(cluster))
 
-        await eventually(is_noticed, pause=5)
+        await eventually(is_noticed, pause=15)
         broken.unlink()
 
         async def is_repaired() -> None:

@@ -15,6 +15,8 @@ source "$SCENARIO/../node.sh"
 declare -A NETWORKS=([us]=10.79.1 [eu]=10.79.2)
 NODES=(us-1 us-2 eu-1)
 CLUSTER_PODS=10.77.0.0/16
+ETCD_HEARTBEAT_MS=200
+POD_SYNC_SECONDS=30
 ISOLATED=(unshare --net --mount --pid --uts --ipc --fork --kill-child --mount-proc)
 
 # The pods of the scenario mount the machine's /usr, so their image holds only links into it.
@@ -111,7 +113,7 @@ case $1 in
   done
   for node in "${NODES[@]}"; do await 600 test -e "$node/ready"; done
   export KUBECONFIG=$WORK/us-1/kubeconfig:$WORK/eu-1/kubeconfig PYTHONDONTWRITEBYTECODE=1
-  # The kernel shares the processors between sessions, so the clusters' daemons do not delay the callers.
+  # The callers get a share of the processors, as each daemon does.
   setsid --wait "$VENV/bin/python" -u "$SCENARIO/main.py" --kgents "$3"
   ;;
 *)

@@ -120,4 +120,4 @@ class Cluster:
                 elif "deletionTimestamp" in item["metadata"]:
                     raise Failed(f"the pod {name} of {self.name} is still stopping")
 
-        await eventually(check, seconds=600, pause=3)
+        await eventually(check, seconds=600, pause=6)

@@ -82,7 +82,7 @@ def deployment(cluster: Cluster, name: str, namespace: str, container: Json, pod
 
 
 def probe(port: int) -> Json:
-    return {"readinessProbe": {"tcpSocket": {"port": port}, "periodSeconds": 2}}
+    return {"readinessProbe": {"tcpSocket": {"port": port}, "periodSeconds": 5}}
 
 
 def platform(cluster: Cluster) -> list[Json]:
