@@ -63,9 +63,14 @@ impl Link {
         };
         let sent = Instant::now();
         let asking = tokio::time::timeout(HEAD_TIMEOUT, self.deliver(path, &body));
-        let response = asking.await.map_err(timed_out).flatten();
-        self.reachability.note(response.is_ok(), sent);
-        let response = response.flatten();
+        let response = asking.await;
+        match &response {
+            Ok(Ok(_)) => self.reachability.note(true),
+            // Such as a long poll that a crash has ended.
+            Ok(Err(failure)) if !failure.is_undelivered => self.reachability.note(false),
+            _ => self.reachability.note_unanswered(sent),
+        }
+        let response = response.map_err(timed_out).flatten().flatten();
         tokio::time::timeout(BODY_TIMEOUT, read_body(response?))
             .await
             .map_err(timed_out)?
@@ -77,7 +82,7 @@ impl Link {
             let sent = Instant::now();
             match self.deliver(kgents_peer::call::CALL, &body).await {
                 Err(failure) if may_repeat(&failure) => {
-                    self.reachability.note(false, sent);
+                    self.reachability.note_unanswered(sent);
                     None
                 }
                 result => Some(result.flatten()),

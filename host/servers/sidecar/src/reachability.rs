@@ -38,12 +38,17 @@ impl Reachability {
         self.down_since.borrow().is_none()
     }
 
-    /// Notes whether a request that was `sent` at this time got a response.
-    pub fn note(&self, is_answered: bool, sent: Instant) {
-        // A long poll that the outage has ended was not held.
-        let was_sent_in_outage = self.down_since.borrow().is_some_and(|since| since <= sent);
-        if is_answered || (was_sent_in_outage && sent.elapsed() > HELD_AFTER) {
-            self.is_held.store(!is_answered, Ordering::Relaxed);
+    /// Notes a request that was `sent` at this time, and has timed out or was not delivered.
+    pub fn note_unanswered(&self, sent: Instant) {
+        self.is_held
+            .fetch_or(sent.elapsed() > HELD_AFTER, Ordering::Relaxed);
+        self.note(false);
+    }
+
+    /// Notes whether a request got a response.
+    pub fn note(&self, is_answered: bool) {
+        if is_answered {
+            self.is_held.store(false, Ordering::Relaxed);
         }
         if self.is_up() != is_answered {
             tracing::debug!(
@@ -134,11 +139,11 @@ mod tests {
         let nucleus = Reachability::default();
         let began = Instant::now();
         assert!(nucleus.wait_through_failover().await);
-        nucleus.note(false, Instant::now());
+        nucleus.note_unanswered(Instant::now());
         assert!(!nucleus.is_up());
         let (is_up, ()) = tokio::join!(nucleus.wait_through_failover(), async {
             sleep(4 * SECOND).await;
-            nucleus.note(true, Instant::now());
+            nucleus.note(true);
         });
         assert!(is_up);
         assert_eq!(began.elapsed(), 4 * SECOND);
@@ -149,38 +154,32 @@ mod tests {
         let nucleus = Reachability::default();
         for _ in 0..2 {
             let began = Instant::now();
-            nucleus.note(false, Instant::now());
+            nucleus.note_unanswered(Instant::now());
             sleep(3 * SECOND).await;
             for _ in 0..2 {
-                nucleus.note(false, Instant::now());
+                nucleus.note_unanswered(Instant::now());
                 assert!(!nucleus.wait_through_failover().await);
                 assert_eq!(began.elapsed(), FAILOVER_TIME);
             }
-            nucleus.note(true, Instant::now());
+            nucleus.note(true);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_waits_longer_once_a_standby_has_held_a_request() {
         let nucleus = Reachability::default();
-        let lost = Instant::now();
-        nucleus.note(false, lost);
-        sleep(HELD_AFTER * 2).await;
-        nucleus.note(false, lost);
-        // The replica that has stopped refuses the next request.
-        nucleus.note(false, Instant::now());
-        assert!(!nucleus.wait_through_failover().await);
-        assert_eq!(lost.elapsed(), HELD_TIME);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_long_poll_that_a_crash_has_ended_does_not_count_as_held() {
-        let nucleus = Reachability::default();
         let sent = Instant::now();
         sleep(HELD_AFTER * 2).await;
-        nucleus.note(false, sent);
+        nucleus.note_unanswered(sent);
         let lost = Instant::now();
+        // The replica that has stopped refuses the next request.
+        nucleus.note_unanswered(Instant::now());
         assert!(!nucleus.wait_through_failover().await);
-        assert_eq!(lost.elapsed(), FAILOVER_TIME);
+        assert_eq!(lost.elapsed(), HELD_TIME);
+
+        nucleus.note(true);
+        nucleus.note(false);
+        assert!(!nucleus.wait_through_failover().await);
+        assert_eq!(lost.elapsed(), HELD_TIME + FAILOVER_TIME);
     }
 }
