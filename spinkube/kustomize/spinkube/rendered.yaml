@@ -49,6 +49,22 @@ spec:
               app.kubernetes.io/component: nucleus
 
 ---
+# Source: kgents/templates/spinkube.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kgents-gateway
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: { core.spinkube.dev/app-name: kgents-gateway }
+
+---
 # Source: kgents/templates/controller.yaml
 apiVersion: v1
 kind: ServiceAccount
@@ -258,6 +274,9 @@ data:
         "apiVersion": "core.spinkube.dev/v1alpha1",
         "kind": "SpinApp",
         "metadata": {
+          "annotations": {
+            "kgents.io/termination-grace-period-seconds": "40"
+          },
           "name": "kgents-gateway"
         },
         "spec": {
@@ -350,7 +369,6 @@ data:
       },
       "registry": ""
     }
-
 ---
 # Source: kgents/templates/rbac.yaml
 # Reads resources and their Services' endpoints, writes their status, and makes AgentCards for annotated Services.
@@ -524,6 +542,11 @@ rules:
   - apiGroups: [core.spinkube.dev]
     resources: [spinappexecutors]
     verbs: [create, patch]
+  # Sets the grace period of the gateway's pods.
+  - apiGroups: [apps]
+    resources: [deployments]
+    resourceNames: [kgents-gateway]
+    verbs: [patch]
 ---
 # Source: kgents/templates/rbac.yaml
 # Publishes the mesh key for sidecars.
