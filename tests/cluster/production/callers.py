@@ -135,6 +135,11 @@ async def crawl(user: User, flow: Flow) -> None:
     await call_chain(user, flow, "crawler")
 
 
+async def analyse(user: User, flow: Flow) -> None:
+    """An agent whose calls are all refused would be an anomaly for an hour."""
+    await call_chain(user, flow, "analyst", "crawler")
+
+
 async def screened(user: User, flow: Flow) -> None:
     plan(flow, "analyst")
     forbid(flow, "do not send passwords")
@@ -197,6 +202,7 @@ LOAD: list[tuple[Steps, str, float]] = [
     (eu_data_to_us, "shop-app", 60),
     (crawl, "researcher", 10),
     (crawl, "student", 10),
+    (analyse, "researcher", 40),
     (screened, "researcher", 60),
     (other_tenant, "researcher", 40),
     (closed_port, "researcher", 60),

@@ -21,6 +21,13 @@ CUT_SECONDS = 120
 CA_SIGNS_AFTER_SECONDS = 15
 
 
+async def wait_for_alert(cluster: Cluster, name: str) -> None:
+    async def is_firing() -> None:
+        expect(name, await firing_alerts(cluster))
+
+    await eventually(is_firing, pause=10)
+
+
 @dataclass
 class Operator:
     clusters: list[Cluster]
@@ -43,7 +50,7 @@ class Operator:
         await cluster.settle()
 
     async def kill_leader(self, cluster: Cluster) -> float:
-        """Returns the time of the kill."""
+        """Waits for the alert, as an operator would. Returns the time of the kill."""
         replicas = (await cluster.json("status"))["database"]["replicas"]
         [leader] = [replica["address"] for replica in replicas if replica["is_leader"]]
         os.kill(nucleus_processes(cluster)[leader.split(":")[0]], signal.SIGKILL)
@@ -52,7 +59,7 @@ class Operator:
         async def has_standby() -> None:
             expect("'is_leader': False", (await cluster.json("status"))["database"]["replicas"])
 
-        await asyncio.sleep(5)
+        await wait_for_alert(cluster, "KgentsLeaderFailed")
         await cluster.settle()
         await eventually(has_standby)
         return killed
@@ -93,11 +100,7 @@ class Operator:
         """The agent fails its calls and passes its probes, until an alert tells the operator."""
         broken = cluster.folder / "broken-crawler"
         broken.touch()
-
-        async def is_noticed() -> None:
-            expect("KgentsAgentCallsFailing", await firing_alerts(cluster))
-
-        await eventually(is_noticed, pause=15)
+        await wait_for_alert(cluster, "KgentsAgentCallsFailing")
         broken.unlink()
 
         async def is_repaired() -> None:
