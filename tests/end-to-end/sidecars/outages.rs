@@ -56,6 +56,27 @@ fn calls_continue_for_a_minute_without_the_nucleus_and_are_audited_afterwards() 
 
 #[test]
 #[ignore = "slow"]
+fn a_stopping_pod_ships_its_records_after_a_slow_failover() {
+    let mut pair = Pair::start("");
+    pair.planner.stop();
+    let in_pod = ("KUBERNETES_SERVICE_HOST".to_owned(), "127.0.0.1".to_owned());
+    pair.planner.env.push(in_pod);
+    pair.planner.up();
+    pair.until_answered();
+    pair.mesh.kill();
+    let event = event_of(&pair.say("hello"));
+    pair.planner.terminate();
+    // Longer than a sidecar outside a pod waits.
+    sleep(Duration::from_secs(15));
+
+    pair.mesh.up();
+    assert!(pair.planner.exited().success());
+    until_in_trail(&pair, &[event]);
+    assert_eq!(pair.planner.listed(&pair.mesh)["state"], "stopped");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_repeated_batch_is_not_acknowledged_while_its_first_write_waits() {
     let Some(server) = Postgres::start() else {
         return;

@@ -48,6 +48,8 @@ const THREADS_MAX: usize = 4;
 const ANNOUNCE: Duration = Duration::from_millis(300);
 /// How long a stopping sidecar tries to reach the nucleus, after its calls have ended.
 const SHIP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same in a pod, whose data folder ends with it. A drain may evict the leader at the same time.
+const POD_SHIP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a sidecar until SIGTERM, SIGHUP or Ctrl-C. Waits for the nucleus if it is unreachable.
 ///
@@ -314,8 +316,12 @@ impl Sidecar {
                 follower.next(|_, _| Ok(())).await;
             }
         };
+        let timeout = match std::env::var_os("KUBERNETES_SERVICE_HOST") {
+            Some(_) => POD_SHIP_TIMEOUT,
+            None => SHIP_TIMEOUT,
+        };
         let is_shipped = tokio::select! {
-            shipped = tokio::time::timeout(SHIP_TIMEOUT, draining) => shipped.is_ok(),
+            shipped = tokio::time::timeout(timeout, draining) => shipped.is_ok(),
             () = give_up => false,
         };
         if !is_shipped {
