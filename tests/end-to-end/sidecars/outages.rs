@@ -72,7 +72,10 @@ fn a_stopping_pod_ships_its_records_after_a_slow_failover() {
     pair.mesh.up();
     assert!(pair.planner.exited().success());
     until_in_trail(&pair, &[event]);
-    assert_eq!(pair.planner.listed(&pair.mesh)["state"], "stopped");
+    let listed = pair.mesh.json(&["sidecars", "list", "--all"]);
+    let mut sidecars = listed["sidecars"].as_array().unwrap().iter();
+    let planner = sidecars.find(|one| one["id"] == pair.planner.id());
+    assert_eq!(planner.unwrap()["state"], "stopped");
 }
 
 #[test]
