@@ -97,7 +97,7 @@ def case(method, model, vendor=None, differences=(), raises=False, **arguments):
         differences = [asks_for_usage, *differences]
     vendor = vendor or VENDORS[model.replace("/", "-").split("-")[0]]
     status = ERRORS.get(model, [200])[0]
-    return Case(vendor, method, {"model": model, **arguments}, [], list(differences), status, raises or status != 200)
+    return Case(vendor, method, {"model": model, **arguments}, [], list(differences), status, status != 200 or raises)
 
 
 def chat(model, method="create", messages=HI, **more):
