@@ -2,7 +2,7 @@
 #   podman build --target kgents    -t kgents.invalid/kgents:0.1.0 .
 #   podman build --target toolchain -t kgents.invalid/kgents:0.1.0-toolchain .
 #   podman build --target sidecar   -t kgents.invalid/kgents:0.1.0-sidecar .
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libcap2-bin
 WORKDIR /src
 COPY . .

@@ -287,7 +287,7 @@ impl Connection {
 
 /// Decrements the remaining requests. False if none is left.
 fn take_one(left: &AtomicU64) -> bool {
-    left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+    left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
         left.checked_sub(1)
     })
     .is_ok()

@@ -48,7 +48,7 @@ fn cards_are_rewritten_to_the_mesh_and_advertise_every_binding() {
             "protocolVersion": "1.0", "tenant": "parrot",
         });
         // A gateway serves no gRPC.
-        expected.extend(Some(grpc).filter(|_| !mesh.has_suite()));
+        expected.extend((!mesh.has_suite()).then_some(grpc));
         expected.extend(all.iter().map(|one| interface(one, "0.3")));
         assert_eq!(card["supportedInterfaces"], json!(expected), "{card}");
         let original = agent.card();

@@ -186,9 +186,9 @@ fn the_python_peers_pass_the_linter() {
         "--ignore-missing-imports",
         "--cache-dir=/dev/null",
     ]);
-    mypy.args([fitting, onnx_peer]);
     // Without the SDKs installed, their classes and decorators have no types.
     mypy.args(["--allow-subclassing-any", "--exclude", "test_judge"]);
+    mypy.args([fitting, onnx_peer]);
     let checked = mypy.arg(root().join(PRODUCTION)).output().unwrap();
     assert!(checked.status.success(), "{checked:?}");
 }

@@ -8,9 +8,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use kgents_tests::scripted::{Received, Scripted};
 use kgents_tests::{Client, Mesh, Setup, until};
-use p521::ecdsa::signature::RandomizedSigner as _;
+use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::{Signature, SigningKey, VerifyingKey};
-use p521::elliptic_curve::rand_core::OsRng;
+use p521::elliptic_curve::Generate as _;
 use serde_json::{Value, json};
 
 pub fn es512(key: &SigningKey, claims: &Value) -> String {
@@ -20,12 +20,12 @@ pub fn es512(key: &SigningKey, claims: &Value) -> String {
         part(&json!({"alg": "ES512", "kid": "k"})),
         part(claims)
     );
-    let signature: Signature = key.sign_with_rng(&mut OsRng, signed.as_bytes());
+    let signature: Signature = key.sign(signed.as_bytes());
     format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature.to_bytes()))
 }
 
 pub fn key_set(key: &SigningKey) -> Value {
-    let point = VerifyingKey::from(key).to_encoded_point(false);
+    let point = VerifyingKey::from(key).to_sec1_point(false);
     let [x, y] =
         [point.x(), point.y()].map(|coordinate| URL_SAFE_NO_PAD.encode(coordinate.unwrap()));
     json!({"keys": [{"kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "k", "x": x, "y": y}]})
@@ -48,7 +48,7 @@ fn first_post(server: &Scripted) -> Received {
 
 #[test]
 fn a_large_es512_token_is_verified_by_a_protected_key_set_and_its_groups_count() {
-    let key = SigningKey::random(&mut OsRng);
+    let key = SigningKey::generate();
     let keys = key_set(&key);
     let issuer = Scripted::start(
         move |request, reply| match request.header("authorization") {
@@ -86,7 +86,7 @@ fn a_large_es512_token_is_verified_by_a_protected_key_set_and_its_groups_count()
         (status(&key, &["admins"]) == 200).then_some(())
     });
     assert_eq!(status(&key, &[]), 404, "the same user without the role");
-    assert_eq!(status(&SigningKey::random(&mut OsRng), &["admins"]), 401);
+    assert_eq!(status(&SigningKey::generate(), &["admins"]), 401);
 }
 
 #[test]

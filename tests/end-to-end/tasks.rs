@@ -207,7 +207,7 @@ fn a_webhook_without_a_shared_secret_gets_a_signed_token() {
     expected.sub = Some("spiffe://mesh.local/users/ada".to_owned());
     let verified = jsonwebtoken::decode::<Value>(token, &key, &expected);
     let claims = verified.unwrap().claims;
-    let digest = format!("{:x}", Sha256::digest(&seen.body));
+    let digest = hex::encode(Sha256::digest(&seen.body));
     assert_eq!(
         ["agent", "taskId", "request_body_sha256"].map(|name| &claims[name]),
         ["parrot", &task, &digest]

@@ -32,6 +32,9 @@ use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+// Cargo.toml lists these for their features.
+use {kgents_replication as _, kgents_storage_backend as _};
+
 pub use agent::{Agent, AgentOptions, ReceivedRequest};
 pub use app::{App, Runtime};
 pub use http::{Answer, Client, Connection};

@@ -13,8 +13,10 @@ pub fn python(requirements: &Path) -> Result<PathBuf, String> {
     if !is_installed("python3") {
         return Err("python3 is not installed".to_owned());
     }
-    let text = fs::read(requirements)
+    let mut text = fs::read(requirements)
         .map_err(|error| format!("cannot read {}: {error}", requirements.display()))?;
+    let version = Command::new("python3").arg("--version").output();
+    text.extend(version.map_err(|error| error.to_string())?.stdout);
     // FNV-1a, only to name the folder.
     let digest = text.iter().fold(0xcbf2_9ce4_8422_2325_u64, |digest, byte| {
         (digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

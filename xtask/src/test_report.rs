@@ -42,24 +42,24 @@ impl TestReport {
         loop {
             match reader.read_event()? {
                 Event::Start(tag) => match tag.name().as_ref() {
-                    b"testcase" => {
+                    "testcase" => {
                         let value = tag.try_get_attribute("name")?.map(|name| name.value);
-                        name = String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
+                        name = value.unwrap_or_default().into_owned();
                         output = String::new();
                         has_failed = false;
                     }
-                    b"failure" | b"error" => {
+                    "failure" | "error" => {
                         has_failed = true;
-                        let text = reader.read_text(tag.name())?.decode()?;
+                        let text = reader.read_text(tag.name())?;
                         report.record_cause(&quick_xml::escape::unescape(&text)?);
                     }
-                    b"system-out" => {
+                    "system-out" => {
                         let text = reader.read_text(tag.name())?;
-                        output = quick_xml::escape::unescape(&text.decode()?)?.into_owned();
+                        output = quick_xml::escape::unescape(&text)?.into_owned();
                     }
                     _ => {}
                 },
-                Event::End(tag) if tag.name().as_ref() == b"testcase" => {
+                Event::End(tag) if tag.name().as_ref() == "testcase" => {
                     if has_failed {
                         report.record_failure(repeat(&name))
                     } else {

@@ -96,7 +96,7 @@ fn check_stamps(folder: &Path) -> Result<(), String> {
     for name in DECIDERS {
         let stamp = read(&format!("{name}.cwasm.sha256"))?;
         for file in ["wasm", "cwasm"].map(|extension| format!("{name}.{extension}")) {
-            let line = format!("{:x}  {file}", Sha256::digest(read(&file)?));
+            let line = format!("{}  {file}", hex::encode(Sha256::digest(read(&file)?)));
             if !String::from_utf8_lossy(&stamp).contains(&line) {
                 return Err(format!(
                     "`{}` does not match its checksum; run `cargo xtask build --components`",

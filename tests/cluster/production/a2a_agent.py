@@ -114,7 +114,7 @@ class Executor(AgentExecutor):
 
 def application(name: str, tasks: Path, record_arrival: Recorder) -> Starlette:
     # Otherwise SIGTERM ends the SDK's streams at once.
-    AppStatus.disable_automatic_graceful_drain()
+    AppStatus.disable_automatic_graceful_drain()  # type: ignore[no-untyped-call, unused-ignore]
     interface = {"url": "http://localhost:8080/", "protocol_binding": "JSONRPC", "protocol_version": "1.0"}
     card = a2a.AgentCard(name=name, supported_interfaces=[interface], capabilities={"streaming": True})
     executor = Executor(name, record_arrival)

@@ -7,11 +7,9 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from records import Json
-
-T = TypeVar("T")
 
 SCENARIO = Path(__file__).parent
 ROOT = SCENARIO.parents[2]
@@ -45,7 +43,7 @@ async def run(*command: object, stdin: str = "") -> str:
     return (await run_binary(*command, stdin=stdin)).decode()
 
 
-async def eventually(attempt: Callable[[], Awaitable[T]], seconds: float = 300, pause: float = 1) -> T:
+async def eventually[T](attempt: Callable[[], Awaitable[T]], seconds: float = 300, pause: float = 1) -> T:
     """Repeats `attempt` while it raises `Failed` or an error of the network."""
     deadline = time.monotonic() + seconds
     while True:

@@ -6,15 +6,15 @@ set -euo pipefail
 SCENARIO=$(realpath "$(dirname "${BASH_SOURCE[0]}")")
 CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/kgents
 TRAEFIK=$CACHE/traefik-3.7.1
-KUBE_ROUTER=$CACHE/kube-router-v2.10.0
-export VENV=$CACHE/production-$(sha256sum <"$SCENARIO/requirements.txt" | cut -c1-16)
+KUBE_ROUTER=$CACHE/kube-router-v2.12.1
+export VENV=$CACHE/production-$({ python3 --version && cat "$SCENARIO/requirements.txt"; } 2>&1 | sha256sum | cut -c1-16)
 export TRAEFIK
 
 has_debian_packages() {
   for program in conntrack docker-registry ipset prometheus; do
     PATH=$PATH:/usr/sbin command -v $program >/dev/null || return
   done
-  compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null && /usr/bin/python3 -c 'import ensurepip'
+  compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null
 }
 
 build_kube_router() {
@@ -28,11 +28,11 @@ build_kube_router() {
 install_scenario_tools() {
   "$SCENARIO/../node.sh" install
   has_debian_packages || DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends \
-    conntrack docker-registry ipset postgresql prometheus python3-venv >/dev/null
+    conntrack docker-registry ipset postgresql prometheus >/dev/null
   [ -x "$TRAEFIK/bin/traefik" ] ||
     micromamba create -q -y -p "$TRAEFIK" -c conda-forge "traefik=${TRAEFIK##*-}" >/dev/null
   if [ ! -e "$VENV/installed" ]; then
-    /usr/bin/python3 -m venv --clear "$VENV"
+    python3 -m venv --clear "$VENV"
     "$VENV/bin/pip" install -q --disable-pip-version-check -r "$SCENARIO/requirements.txt"
     touch "$VENV/installed"
   fi

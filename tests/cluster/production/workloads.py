@@ -2,6 +2,7 @@
 
 import glob
 import os
+import sys
 from dataclasses import dataclass, field
 
 from records import Json
@@ -73,6 +74,8 @@ def deployment(cluster: Cluster, name: str, namespace: str, container: Json, pod
         "traefik": (TRAEFIK, "/traefik"),
         "data": (str(cluster.folder), "/data"),
     }
+    if not sys.base_prefix.startswith("/usr"):
+        folders["python"] = (sys.base_prefix, sys.base_prefix)
     mounts = [{"name": key, "mountPath": path, "readOnly": key != "data"} for key, (_, path) in folders.items()]
     volumes = [{"name": key, "hostPath": {"path": path}} for key, (path, _) in folders.items()]
     container = {"name": "app", "image": "test.invalid/host:1", "volumeMounts": mounts} | container

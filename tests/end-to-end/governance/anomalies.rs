@@ -59,7 +59,12 @@ fn trapping() -> Vec<u8> {
     let world = resolve
         .select_world(&[package], Some("monitoring-agents"))
         .unwrap();
-    let mut module = dummy_module(&resolve, world, ManglingAndAbi::Standard32);
+    let mut module = dummy_module(
+        &resolve,
+        world,
+        ManglingAndAbi::Standard32,
+        wit_component::IndexType::I32,
+    );
     embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false).unwrap();
     let mut encoder = ComponentEncoder::default();
     encoder.module(&module).unwrap().encode().unwrap()

@@ -44,7 +44,10 @@ fn change(mesh: &Mesh, count: usize) -> String {
 }
 
 fn line(signed_name: &str, text: &str) -> String {
-    format!("{signed_name} sha256:{:x}\n", Sha256::digest(text))
+    format!(
+        "{signed_name} sha256:{}\n",
+        hex::encode(Sha256::digest(text))
+    )
 }
 
 #[test]

@@ -12,7 +12,12 @@ fn component(decider: &str, text: Option<&str>) -> Vec<u8> {
     let world = resolve.select_world(&[package], Some(decider)).unwrap();
     let mut module = match text {
         Some(text) => wat::parse_str(text).unwrap(),
-        None => dummy_module(&resolve, world, ManglingAndAbi::Standard32),
+        None => dummy_module(
+            &resolve,
+            world,
+            ManglingAndAbi::Standard32,
+            wit_component::IndexType::I32,
+        ),
     };
     embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false).unwrap();
     let mut encoder = ComponentEncoder::default();

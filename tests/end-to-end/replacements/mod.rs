@@ -22,7 +22,7 @@ fn setup() -> Setup {
 }
 
 pub fn digest(wasm: &[u8]) -> String {
-    format!("sha256:{:x}", Sha256::digest(wasm))
+    format!("sha256:{}", hex::encode(Sha256::digest(wasm)))
 }
 
 /// Saves a file of the mesh folder in one step.

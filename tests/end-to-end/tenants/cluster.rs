@@ -161,7 +161,7 @@ impl Cluster {
     pub fn apply(&self, key: &Key, content: &Value, created_ms: u64) {
         let desired = json!({
             "key": key.json(), "uid": key.json().to_string(), "created_ms": created_ms,
-            "digest": format!("{:x}", Sha256::digest(content.to_string())),
+            "digest": hex::encode(Sha256::digest(content.to_string())),
             "content": { "Ok": content },
         });
         self.change(&json!({ "apply": [desired], "delete": [] }));

@@ -10,7 +10,7 @@ const PORTS: Range<u16> = 20_000..30_000;
 
 /// A loopback port for a server that cannot choose its own, restarts, or must stay down. No other
 /// test gets the port until this process ends, even while nothing listens on it.
-#[expect(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
+#[allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 pub fn free_port() -> u16 {
     // A random start avoids the ports of tests that have just ended.
     let start = usize::try_from(RandomState::new().hash_one(()) % u64::from(PORTS.end)).unwrap();

@@ -8,6 +8,9 @@
 //! `/healthz` shows that the component runs; `/readyz` fetches the mesh's card from the
 //! nucleus, which verifies the address, the network and the token.
 
+// The macro `http_component` handles an error that cannot occur for this type of request.
+#![allow(unreachable_code)]
+
 mod erase;
 mod incoming;
 mod nucleus;

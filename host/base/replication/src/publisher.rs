@@ -212,8 +212,8 @@ mod tests {
         update.items.push(("removed", None));
         let fields = (update.cursor, update.is_snapshot, &update.items);
         assert_eq!(
-            postcard::to_allocvec(&update).unwrap(),
-            postcard::to_allocvec(&fields).unwrap()
+            postcard::to_vec(&update).unwrap(),
+            postcard::to_vec(&fields).unwrap()
         );
     }
 

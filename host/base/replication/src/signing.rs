@@ -64,8 +64,8 @@ impl Signer {
     /// # Errors
     /// When postcard cannot encode the type.
     pub fn sign(&self, scope: Scope<'_>, value: &impl Serialize) -> Result<Vec<u8>, Error> {
-        let message = postcard::to_extend(value, vec![0; SIGNATURE_BYTES]);
-        let mut message = message.map_err(|_| Error::Format)?;
+        let mut message = vec![0; SIGNATURE_BYTES];
+        postcard::to_extend(value, &mut message).map_err(|_| Error::Format)?;
         let (signature, body) = message.split_at_mut(SIGNATURE_BYTES);
         signature.copy_from_slice(self.0.sign(digest(scope, body).as_ref()).as_ref());
         Ok(message)

@@ -295,7 +295,7 @@ impl Folders<'_> {
         let mut table: Snapshot = postcard::from_bytes(&table)?;
         let evicted = table.add_evictions(postcard::from_bytes(&later)?)?;
         if !evicted.is_empty() {
-            backup.write(CLUSTERS, &postcard::to_allocvec(&table)?)?;
+            backup.write(CLUSTERS, &postcard::to_vec(&table)?)?;
         }
         kept.clusters_evicted = evicted.into_iter().collect();
         Ok(())

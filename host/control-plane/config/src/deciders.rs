@@ -91,7 +91,7 @@ impl DecidersFile {
     pub fn urls(&self) -> impl Iterator<Item = (&'static str, &str)> {
         DECIDERS.into_iter().filter_map(|(name, _)| {
             let url = match self {
-                Self::All(url) => Some(url).filter(|_| name != "agents"),
+                Self::All(url) => (name != "agents").then_some(url),
                 Self::Each(each) => match each.get(name)? {
                     DeciderSource::Url(url) => Some(url),
                     DeciderSource::Component(_) => None,

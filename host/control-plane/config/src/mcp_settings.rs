@@ -106,15 +106,15 @@ pub struct Entry {
 
 /// Parses the servers in `text`, the content of `file`; `None` if it is not a settings file.
 pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, SettingsError>> {
-    let settings =
-        match jsonc_parser::parse_to_serde_value(text, &jsonc_parser::ParseOptions::default()) {
-            Ok(settings) => settings?,
-            Err(error) => {
-                return text
-                    .contains("\"mcpServers\"")
-                    .then_some(Err(SettingsError::Json(error)));
-            }
-        };
+    let options = jsonc_parser::ParseOptions::default();
+    let settings = match jsonc_parser::parse_to_serde_value::<Option<Value>>(text, &options) {
+        Ok(settings) => settings?,
+        Err(error) => {
+            return text
+                .contains("\"mcpServers\"")
+                .then_some(Err(SettingsError::Json(error)));
+        }
+    };
     let lists = LISTS.iter();
     let lists: Vec<_> = lists
         .filter_map(|list| settings.pointer(list)?.as_object())

@@ -133,7 +133,7 @@ impl Invitation {
     pub fn token(&self) -> String {
         format!(
             "{TOKEN_PREFIX}{}",
-            URL_SAFE_NO_PAD.encode(postcard::to_allocvec(self).unwrap_or_default())
+            URL_SAFE_NO_PAD.encode(postcard::to_vec(self).unwrap_or_default())
         )
     }
 

@@ -82,7 +82,7 @@ impl Folder {
     }
 
     pub fn save_table(&self, snapshot: &Snapshot) -> Result<(), Failure> {
-        let bytes = postcard::to_allocvec(snapshot).map_err(unavailable)?;
+        let bytes = postcard::to_vec(snapshot).map_err(unavailable)?;
         let written = self.0.write(TABLE, &bytes);
         written
             .map_err(documents::at(&self.0, TABLE))

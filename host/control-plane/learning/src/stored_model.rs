@@ -95,7 +95,8 @@ impl StoredModel {
         if is_stored || has_deleted_feedback(&header, feedback) {
             return Ok(());
         }
-        let mut bytes = postcard::to_extend(&header, FORMAT.to_vec()).map_err(io::Error::other)?;
+        let mut bytes = FORMAT.to_vec();
+        postcard::to_extend(&header, &mut bytes).map_err(io::Error::other)?;
         bytes.extend(pack(classifier)?);
         let checksum = hex::encode(Sha256::digest(&bytes));
         *contents = Contents::Unknown;

@@ -205,7 +205,7 @@ pub(crate) fn overrides(
 
 /// Encodes a large item with postcard.
 pub(crate) fn binary(value: &impl Serialize) -> Option<Bytes> {
-    postcard::to_allocvec(value).ok().map(Bytes::from)
+    postcard::to_vec(value).ok().map(Bytes::from)
 }
 
 #[cfg(test)]

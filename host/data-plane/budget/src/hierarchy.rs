@@ -48,7 +48,7 @@ pub(super) enum Role {
 }
 
 /// An account, and those that count its usage.
-type Lineage = SmallVec<[(SmolStr, Role); 4]>;
+type Lineage = SmallVec<(SmolStr, Role), 4>;
 
 impl Role {
     pub(super) fn counts_tokens(self) -> bool {

@@ -57,7 +57,11 @@ impl Window {
             }
             Self::Month => today.first_of_month().saturating_add(1.month()),
         };
-        let start_ms = next.to_zoned(zone).ok()?.timestamp().as_millisecond();
+        let start_ms = next
+            .to_zoned_datetime(zone)
+            .ok()?
+            .timestamp()
+            .as_millisecond();
         Some(start_ms.unsigned_abs().saturating_sub(now_ms))
     }
 
@@ -71,7 +75,14 @@ impl Window {
             Self::Week => today.saturating_sub(today.weekday().to_monday_zero_offset().days()),
             Self::Month => today.first_of_month(),
         };
-        u64::try_from(first.to_zoned(zone).ok()?.timestamp().as_millisecond()).ok()
+        u64::try_from(
+            first
+                .to_zoned_datetime(zone)
+                .ok()?
+                .timestamp()
+                .as_millisecond(),
+        )
+        .ok()
     }
 
     /// The number of the window that `now_ms` falls into.

@@ -81,7 +81,7 @@ mod tests {
             issuer: Some(Arc::new(Issuer::new(settings, "mesh.local"))),
             anonymous: false,
         };
-        let key = EncodingKey::from_secret(b"anybody's");
+        let key = EncodingKey::from_secret(b"anybody's").unwrap();
         let neither = "is neither `https://login.example` nor this mesh";
         for (claims, message) in [
             (

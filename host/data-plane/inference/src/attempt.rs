@@ -321,7 +321,6 @@ impl Attempt<'_> {
     }
 
     /// Meters an event or a whole response, and records its ids before the caller sees them.
-    #[expect(clippy::result_large_err, reason = "the event is about as large")]
     pub fn observe(
         &mut self,
         event: &sse::Event,

@@ -22,6 +22,7 @@
 //! `gateway`, `admission`, `reservation`, `call`, `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
 
 mod admission;
+#[expect(clippy::result_large_err, reason = "the event is about as large")]
 mod attempt;
 mod bill;
 mod body;
@@ -50,6 +51,7 @@ mod price;
 mod prompt;
 mod provider;
 mod recent;
+#[expect(clippy::result_large_err, reason = "the event is about as large")]
 mod relay;
 mod request;
 mod reservation;

@@ -58,8 +58,7 @@ impl Bucket {
 
     fn push(&mut self, key: usize, totals: &Totals) {
         // Encoding numbers into a `Vec` cannot fail.
-        let entries = postcard::to_extend(&(key, totals), std::mem::take(&mut self.entries));
-        self.entries = entries.unwrap_or_default();
+        let _ = postcard::to_extend(&(key, totals), &mut self.entries);
     }
 
     fn compact(&mut self) {

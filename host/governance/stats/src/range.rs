@@ -2,7 +2,7 @@
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, ToSpan as _, Zoned};
+use jiff::{Span, Timestamp, ToSpan as _, ZonedDateTime};
 
 use crate::day::MINUTE_MS;
 use crate::error::Error;
@@ -101,7 +101,7 @@ impl TimeRange {
 const TIME_EXAMPLES: &str = "90m, 7d, today, 2025-12-01 or 2025-12-01T14:30:00Z";
 
 /// A date means its start, or with `is_end` the start of the next day.
-fn parse_time(text: &str, now: &Zoned, is_end: bool) -> Option<Zoned> {
+fn parse_time(text: &str, now: &ZonedDateTime, is_end: bool) -> Option<ZonedDateTime> {
     let zone = now.time_zone().clone();
     let date = match text {
         "today" => Some(now.date()),
@@ -110,23 +110,26 @@ fn parse_time(text: &str, now: &Zoned, is_end: bool) -> Option<Zoned> {
     };
     if let Some(date) = date {
         let date = date.checked_add(i64::from(is_end).days());
-        return date.and_then(|date| date.to_zoned(zone)).ok();
+        return date.and_then(|date| date.to_zoned_datetime(zone)).ok();
     }
     if let Ok(time) = text.parse::<Timestamp>() {
-        return Some(time.to_zoned(zone));
+        return Some(time.to_zoned_datetime(zone));
     }
     match text.parse::<DateTime>() {
-        Ok(local) => local.to_zoned(zone).ok().filter(|_| text.contains(':')),
+        Ok(local) => local
+            .to_zoned_datetime(zone)
+            .ok()
+            .filter(|_| text.contains(':')),
         Err(_) => now.checked_sub(text.parse::<Span>().ok()?.abs()).ok(),
     }
 }
 
-fn zoned(ms: u64, zone: &TimeZone) -> Zoned {
+fn zoned(ms: u64, zone: &TimeZone) -> ZonedDateTime {
     let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
-    time.to_zoned(zone.clone())
+    time.to_zoned_datetime(zone.clone())
 }
 
-fn milliseconds(time: &Zoned) -> u64 {
+fn milliseconds(time: &ZonedDateTime) -> u64 {
     u64::try_from(time.timestamp().as_millisecond()).unwrap_or(0)
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Totals {
     pub cost_micros: u64,
     /// The middle of each bucket in milliseconds, ascending, and its count. Most keys have a few calls
     /// a minute, for which a dense histogram would be a hundred times as large.
-    pub latencies: SmallVec<[(u32, u64); 2]>,
+    pub latencies: SmallVec<(u32, u64), 2>,
 }
 
 impl Totals {

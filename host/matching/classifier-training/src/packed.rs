@@ -27,7 +27,7 @@ pub fn pack(classifier: &Classifier) -> io::Result<Vec<u8>> {
         .map(|(at, ((steps, scale), _))| (at, steps.to_vec(), *scale))
         .collect();
     let table = classifier.table.digest();
-    postcard::to_allocvec(&(table, rows, &classifier.tables, &classifier.report))
+    postcard::to_vec(&(table, rows, &classifier.tables, &classifier.report))
         .map_err(io::Error::other)
 }
 

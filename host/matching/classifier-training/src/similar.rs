@@ -84,8 +84,8 @@ impl Kernel for Pairs<'_> {
                 continue;
             };
             shares.clear();
-            let rows = self.head.weights.chunks_exact(WORDS_DIMENSIONS);
-            let rows = rows.zip(&self.head.biases);
+            let rows = self.head.weights.as_chunks::<WORDS_DIMENSIONS>().0;
+            let rows = rows.iter().zip(&self.head.biases);
             shares.resize(self.head.biases.len(), 0.0);
             for (share, (row, bias)) in shares.iter_mut().zip(rows) {
                 *share = LOGIT_SCALE * dot(row, line) + bias;

@@ -251,10 +251,13 @@ impl Packing {
         self.floats(scales.iter().copied());
         self.floats(dense.biases.iter().copied());
         for (rows, scales) in rows.chunks(PANEL).zip(scales.chunks(PANEL)) {
-            let mut pairs: Vec<_> = rows.iter().map(|row| row.chunks_exact(2)).collect();
+            let mut pairs: Vec<_> = rows
+                .iter()
+                .map(|row| row.as_chunks::<2>().0.iter())
+                .collect();
             for _ in 0..dense.inputs / 2 {
                 for (pairs, scale) in pairs.iter_mut().zip(scales) {
-                    let pair = pairs.next().unwrap_or_default();
+                    let pair = pairs.next().map_or(&[][..], |pair| pair);
                     self.bytes
                         .extend(pair.iter().map(|value| int8(*value, *scale)));
                 }

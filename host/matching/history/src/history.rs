@@ -78,9 +78,9 @@ impl History {
     ) where
         N: FnOnce(&mut Writer) -> Id + Send + 'static,
     {
-        let mut joined = SmallVec::<[u8; 256]>::new();
+        let mut joined = SmallVec::<u8, 256>::new();
         for part in key {
-            joined.extend_from_slice(part.as_bytes());
+            joined.extend(part.as_bytes());
             // No text has this byte.
             joined.push(0xff);
         }

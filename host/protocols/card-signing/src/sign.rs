@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pkcs8::PrivateKeyInfo;
+use pkcs8::PrivateKeyInfoRef;
 use pkcs8::der::{Decode as _, SecretDocument};
 use ring::digest;
 use ring::rand::SystemRandom;
@@ -80,7 +80,7 @@ impl PrivateKey {
 
     /// Parses PKCS #8. The key's id is the first 64 bits of the public key's SHA-256 digest.
     pub fn of_pkcs8(der: &[u8]) -> Result<Self, SignError> {
-        let info = PrivateKeyInfo::from_der(der)
+        let info = PrivateKeyInfoRef::from_der(der)
             .map_err(|_| SignError::Key("the key is not valid PKCS #8"))?;
         let unsupported = |_| {
             SignError::Key(

@@ -138,7 +138,7 @@ impl Notation {
     fn escapes(self, text: &str) -> impl Iterator<Item = (Range<usize>, char)> {
         let marks = match self {
             Percent => [b'%'; 2],
-            Form => [b'%', b'+'],
+            Form => *b"%+",
             Backslash => [b'\\'; 2],
             Quote => [b'\''; 2],
             Entity => [b'&'; 2],

@@ -174,7 +174,6 @@ pub fn name_member(method: &str) -> Option<&'static str> {
 }
 
 /// Builds a response from a ready result.
-#[must_use]
 pub fn once(outcome: Result<Object, Fault>) -> Events {
     stream::iter([Event::End(outcome)]).boxed()
 }

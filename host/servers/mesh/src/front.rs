@@ -81,12 +81,12 @@ impl Front {
         federation: Option<&TcpListener>,
     ) -> Infallible {
         let callers = self.callers.accept(listen, self.local());
-        let Some(federation) = federation else {
-            return callers.await;
-        };
-        tokio::select! {
-            never = callers => never,
-            never = self.clusters.accept(federation, None) => never,
+        match federation {
+            None => callers.await,
+            Some(federation) => tokio::select! {
+                never = callers => never,
+                never = self.clusters.accept(federation, None) => never,
+            },
         }
     }
 

@@ -262,5 +262,5 @@ fn reflex_item(ChangedRule { item, owner, rule }: ChangedRule) -> Bytes {
     let calls = rule.manifest().calls.as_ref();
     let kinds = calls.map_or(&[][..], |calls| &calls.kinds);
     // An empty item cannot be read, so standbys then forward every call.
-    Bytes::from(postcard::to_allocvec(&(item, owner, kinds)).unwrap_or_default())
+    Bytes::from(postcard::to_vec(&(item, owner, kinds)).unwrap_or_default())
 }

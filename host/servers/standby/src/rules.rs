@@ -68,7 +68,7 @@ impl Rules {
     }
 
     /// Replaces or removes a reflex. Fails if its item cannot be read.
-    pub fn set(&self, name: &str, item: Option<&[u8]>) -> postcard::Result<()> {
+    pub fn set(&self, name: &str, item: Option<&[u8]>) -> anyhow::Result<()> {
         let Some(item) = item else {
             debug!(reflex = name, "removing a reflex");
             self.at_leader.write().remove(name);

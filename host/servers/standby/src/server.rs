@@ -216,6 +216,7 @@ impl Server {
         let _ = timeout(FAREWELL, self.idle()).await;
     }
 
+    #[expect(clippy::result_large_err, reason = "the response is about as large")]
     async fn serve(
         &self,
         request: Request<Incoming>,

@@ -540,7 +540,7 @@ mod tests {
                     config: BTreeMap::new(),
                     dependencies: BTreeMap::from([("a:b".parse().unwrap(), dependency)]),
                     trigger_dependencies: BTreeMap::new(),
-                    host_requirements: Some(requirement).filter(|_| chains).into_iter().collect(),
+                    host_requirements: chains.then_some(requirement).into_iter().collect(),
                 });
             }
             lock.normalize();

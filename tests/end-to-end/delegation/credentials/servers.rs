@@ -7,7 +7,7 @@ use jsonwebtoken::dangerous::insecure_decode_claims;
 use kgents_tests::scripted::{Received, Reply, Scripted};
 use kgents_tests::{Client, Mesh, Setup};
 use p521::ecdsa::SigningKey;
-use p521::elliptic_curve::rand_core::OsRng;
+use p521::elliptic_curve::Generate as _;
 use serde_json::{Value, json};
 
 use super::{SECRET, with_oauth};
@@ -31,7 +31,7 @@ impl Login {
     pub fn on(address: &str) -> Self {
         Self {
             http: Scripted::on(TcpListener::bind(address).unwrap(), issue),
-            key: SigningKey::random(&mut OsRng),
+            key: SigningKey::generate(),
         }
     }
 

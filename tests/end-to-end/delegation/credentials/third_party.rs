@@ -47,12 +47,7 @@ fn archive() -> PathBuf {
         .unwrap();
     }
     let digest = Sha256::digest(fs::read(&archive).unwrap());
-    assert_eq!(
-        format!("{digest:x}"),
-        SHA256,
-        "delete {}",
-        archive.display()
-    );
+    assert_eq!(hex::encode(digest), SHA256, "delete {}", archive.display());
     archive
 }
 

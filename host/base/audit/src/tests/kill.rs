@@ -25,7 +25,7 @@ fn write_until_killed(folder: &str) {
         let writers = (0..WRITERS).map(|writer| {
             let log = log.clone();
             tokio::spawn(async move {
-                for turn in 0.. {
+                for turn in 0..usize::MAX {
                     let number = start + turn * WRITERS + writer;
                     let position = log.append(intent(number)).unwrap();
                     log.durable(position).await.unwrap();

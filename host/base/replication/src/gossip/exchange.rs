@@ -35,7 +35,7 @@ pub struct Message {
 impl Message {
     /// Encodes the message with the sender's wall clock, in milliseconds since the epoch.
     pub fn encode(&self, time_ms: u64) -> Vec<u8> {
-        postcard::to_extend(&(time_ms, self), Vec::new()).unwrap_or_default()
+        postcard::to_vec(&(time_ms, self)).unwrap_or_default()
     }
 
     /// Decodes the output of [`Self::encode`].

@@ -78,7 +78,7 @@ pub fn announce(
         token_file: &token_file,
     };
     // Output that is not a terminal may be a log, so there the key is read from its file.
-    let key_file = Some(token_file.as_path()).filter(|_| !std::io::stdout().is_terminal());
+    let key_file = (!std::io::stdout().is_terminal()).then_some(token_file.as_path());
     output.show_next(&announcement, |_| match env_file {
         Some(path) => format!("wrote the gateway's variables to {}", path.display()),
         None => exports(&variables, key_file),

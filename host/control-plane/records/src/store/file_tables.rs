@@ -154,7 +154,7 @@ impl Tables for FileTables {
             match table {
                 CALLERS => {
                     let rows = read.open_table(CALLERS_IN_FILE)?;
-                    for row in rows.range::<&str>(keys)?.take(count) {
+                    for row in rows.range(keys)?.take(count) {
                         let (key, value) = row?;
                         page.push((key.value().into(), value.value().into()));
                     }
@@ -166,14 +166,14 @@ impl Tables for FileTables {
                         after.map_or(Bound::Unbounded, Bound::Excluded),
                         Bound::<u64>::Unbounded,
                     );
-                    for row in rows.range::<u64>(numbers)?.take(count) {
+                    for row in rows.range(numbers)?.take(count) {
                         let (key, value) = row?;
                         page.push((number_key(key.value()), value.value().into()));
                     }
                 }
                 table => {
                     let rows = read.open_table(plain(table))?;
-                    for row in rows.range::<&str>(keys)?.take(count) {
+                    for row in rows.range(keys)?.take(count) {
                         let (key, value) = row?;
                         page.push((key.value().into(), value.value().into()));
                     }

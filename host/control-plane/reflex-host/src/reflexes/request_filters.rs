@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// The reflexes that see one call.
-pub(super) type Matching<'a> = SmallVec<[&'a Arc<Deployed>; 8]>;
+pub(super) type Matching<'a> = SmallVec<&'a Arc<Deployed>, 8>;
 
 /// Request-triggered reflexes, indexed by their filter.
 #[derive(Default)]

@@ -47,7 +47,7 @@ impl RateLimiter {
                 .filter(|next_full_at| next_full_at - now <= self.capacity_ns)
         };
         let order = Ordering::Relaxed;
-        match self.full_at.fetch_update(order, order, update) {
+        match self.full_at.try_update(order, order, update) {
             Ok(_) => Ok(()),
             Err(full_at) => Err(Duration::from_nanos(
                 next_full_at(full_at) - now - self.capacity_ns,

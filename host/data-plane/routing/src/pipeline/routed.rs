@@ -115,7 +115,7 @@ impl Routing {
             } else {
                 &mut unavailable
             };
-            *cause = Some(skipped.agent).filter(|_| agent.is_none());
+            *cause = agent.is_none().then_some(skipped.agent);
         }
         if decision.fallback
             && let Some(refuted) = self.refuted(state)?

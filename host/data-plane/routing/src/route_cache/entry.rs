@@ -44,7 +44,7 @@ pub struct Decided {
     /// The stage that decided.
     pub basis: Basis,
     /// Best first; at most five are kept.
-    pub alternatives: SmallVec<[Next; ALTERNATIVES_MAX]>,
+    pub alternatives: SmallVec<Next, ALTERNATIVES_MAX>,
     /// Probability that any agent handles the request, 0.0 to 1.0.
     pub in_scope: f32,
     /// Whether lexical search alone decided, without an encoder or a model. Then only an agent that
@@ -147,7 +147,7 @@ impl Decided {
 pub(super) struct Entry {
     pub(super) decided: Decided,
     /// UTF-8.
-    text: SmallVec<[u8; TEXT_BYTES_USUAL]>,
+    text: SmallVec<u8, TEXT_BYTES_USUAL>,
     /// The question's significant words, computed at the first registry change.
     words: OnceLock<Words>,
     /// See [`Entry::direction`].
@@ -162,7 +162,7 @@ impl Entry {
     pub(super) fn new(decided: Decided, key: &Key, (step, size): (u64, Size)) -> Self {
         Self {
             decided,
-            text: SmallVec::from_slice(key.text().as_bytes()),
+            text: SmallVec::from(key.text().as_bytes()),
             words: OnceLock::new(),
             direction: OnceLock::new(),
             size,

@@ -159,7 +159,7 @@ mod tests {
             cluster: "local".into(),
             confidence: 0.912_345,
             basis: Basis::Classifier,
-            alternatives: smallvec::smallvec![next],
+            alternatives: [next].into(),
             in_scope: 0.99,
             by_words_alone: false,
             encoder: Some("an-encoder".into()),

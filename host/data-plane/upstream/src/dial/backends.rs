@@ -21,7 +21,7 @@ pub(super) struct Backend<'a> {
 }
 
 /// Most agents have one.
-pub(super) type Backends<'a> = SmallVec<[Backend<'a>; 1]>;
+pub(super) type Backends<'a> = SmallVec<Backend<'a>, 1>;
 
 impl UpstreamClient {
     /// The replicas that can take `operation`, ready ones first. Without an operation, those of

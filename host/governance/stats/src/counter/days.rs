@@ -186,7 +186,7 @@ fn read<T: DeserializeOwned>(documents: &Documents, name: &str) -> Result<Option
 }
 
 fn write(documents: &Documents, name: &str, value: &impl Serialize) -> Result<(), Error> {
-    let mut bytes = postcard::to_allocvec(value).map_err(std::io::Error::other)?;
+    let mut bytes = postcard::to_vec(value).map_err(std::io::Error::other)?;
     bytes.extend(checksum(&bytes));
     Ok(documents.write(name, &bytes)?)
 }

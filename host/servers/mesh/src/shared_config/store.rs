@@ -78,7 +78,7 @@ impl Stored {
     pub fn save(&mut self, database: &Database, mut next: Self) -> anyhow::Result<()> {
         let mut changes = Vec::new();
         if next.files != self.files || !self.exists() {
-            let files = postcard::to_allocvec(&next.files)?;
+            let files = postcard::to_vec(&next.files)?;
             next.head.version = Digest::of(&files).to_string();
             next.head.remember(next.files.digest());
             changes.push(TABLE.put(FILES, files));

@@ -248,7 +248,7 @@ async fn run_steps(bench: &Bench, steps: &[Step]) -> History {
                 let _ = bench
                     .clock
                     .0
-                    .fetch_update(Ordering::Relaxed, Ordering::Relaxed, back);
+                    .try_update(Ordering::Relaxed, Ordering::Relaxed, back);
                 None
             }
             Step::Checkpoint => {

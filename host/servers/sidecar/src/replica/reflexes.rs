@@ -188,7 +188,7 @@ struct Published {
 
 /// An older nucleus sends no owner. Its reflexes all need a policy, and run in name order. One that
 /// has not checked which reflexes can run twice sends no flag, and they run only at the caller.
-fn decode(bytes: &[u8]) -> postcard::Result<Published> {
+fn decode(bytes: &[u8]) -> anyhow::Result<Published> {
     let (item, rest) = postcard::take_from_bytes(bytes)?;
     let (owner, rest) = match rest {
         [] => (Owner::MeshNamespace, rest),

@@ -166,7 +166,7 @@ impl Leader {
                 let is_due = update.cursor != cursor || started.elapsed() >= SYNC_WAIT;
                 let digest = &leader.sources.settings_digest;
                 let response = (update, digest, kgents_logging::level());
-                let encoded = is_due.then(|| postcard::to_allocvec(&response));
+                let encoded = is_due.then(|| postcard::to_vec(&response));
                 encoded.transpose().map_err(|_| bug())
             });
             if let Some(update) = checking.await? {

@@ -60,7 +60,7 @@ pub(crate) fn middle(text: &Reader, (at, next): Range) -> Option<Range> {
     let end = lines_end(text, start);
     let last = text.behind(end);
     let is_other = last.ends_with(b"-----") && !contains(last, "PRIVATE KEY");
-    Some((lines_start(text, at, 0)?, end)).filter(|_| !is_other)
+    (!is_other).then_some((lines_start(text, at, 0)?, end))
 }
 
 /// Whether a line encodes random bytes, and not a text or the start of a certificate.

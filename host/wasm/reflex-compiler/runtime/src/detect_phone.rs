@@ -29,7 +29,8 @@ pub(crate) fn phone(text: &Reader, start: usize) -> Option<Range> {
         b'+' => international(text, start + 1),
         _ => north_american(text, start).or_else(|| with_trunk_prefix(text, start)),
     };
-    Some((start, end?)).filter(|_| !text.is_in_media(start))
+    let end = end?;
+    (!text.is_in_media(start)).then_some((start, end))
 }
 
 /// Returns the end of a number of 8 to 15 digits after a `+` (ITU-T E.123 and E.164).

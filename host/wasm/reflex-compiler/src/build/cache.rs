@@ -24,7 +24,7 @@ impl Key {
             digest.update(part.len().to_le_bytes());
             digest.update(part);
         }
-        Self(format!("{:x}", digest.finalize()))
+        Self(hex::encode(digest.finalize()))
     }
 }
 

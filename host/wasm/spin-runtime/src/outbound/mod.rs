@@ -9,12 +9,10 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use http::{HeaderName, Request, Response, Uri, header};
+use http::{Request, Response, Uri, header};
 use http_body_util::BodyExt as _;
 use wasmtime_wasi_http::p2::DEFAULT_OUTGOING_BODY_CHUNK_SIZE;
-use wasmtime_wasi_http::{
-    DEFAULT_FORBIDDEN_HEADERS, Error, RequestOptions, WasiBody, WasiHttpHooks,
-};
+use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
 pub(crate) use client::Client;
 
@@ -40,9 +38,6 @@ const SMALL_CHUNK_BYTES: usize = 4096;
 
 /// The client address that a component sees in a chained call, as in Spin.
 pub(crate) const CHAINED_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
-
-/// Hop-by-hop and other headers that guests may not set.
-static FORBIDDEN: [HeaderName; 9] = DEFAULT_FORBIDDEN_HEADERS;
 
 /// wasmtime's signal that a request or response has completed. Unused here.
 type Completion = Box<dyn Future<Output = Result<(), Error>> + Send>;
@@ -111,11 +106,6 @@ pub(crate) fn is_chained_host(host: &[u8]) -> bool {
 }
 
 impl WasiHttpHooks for Outbound {
-    fn is_forbidden_header(&mut self, name: &HeaderName) -> bool {
-        // Same result as the default method, without an allocation per header.
-        FORBIDDEN.contains(name)
-    }
-
     fn p2_outgoing_body_chunk_size(&mut self) -> usize {
         self.bodies = self.bodies.saturating_add(1);
         if self.bodies > LARGE_BODIES_MAX {

@@ -124,7 +124,9 @@ impl View<'_> {
 
     fn time(&self, at_ms: u64, format: &str) -> String {
         let at = Timestamp::from_millisecond(at_ms.cast_signed()).unwrap_or_default();
-        at.to_zoned(self.zone.clone()).strftime(format).to_string()
+        at.to_zoned_datetime(self.zone.clone())
+            .strftime(format)
+            .to_string()
     }
 
     /// The caveats that apply to the figures.

@@ -120,7 +120,7 @@ impl Grant {
             Caller::Reflex(_) => "reflex".to_owned(),
             _ => short(self.agent.as_deref().unwrap_or("models")),
         };
-        let hash = format!("{:x}", Sha256::digest(self.definition()));
+        let hash = hex::encode(Sha256::digest(self.definition()));
         let id = format!("grant-{caller}-{target}-{hash:.ID_HASH_DIGITS$}");
         Self { id, ..self }
     }

@@ -14,7 +14,12 @@ pub fn component(world: &str, text: &str) -> Vec<u8> {
 /// Builds a component of `world` whose functions all trap.
 pub fn trapping(world: &str) -> Vec<u8> {
     wrap(world, |resolve, world| {
-        dummy_module(resolve, world, ManglingAndAbi::Standard32)
+        dummy_module(
+            resolve,
+            world,
+            ManglingAndAbi::Standard32,
+            wit_component::IndexType::I32,
+        )
     })
 }
 
