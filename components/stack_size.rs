@@ -8,8 +8,8 @@
 pub fn main() {
     println!("cargo::rerun-if-changed=../stack_size.rs");
     let stack_kib = match env!("CARGO_PKG_NAME") {
-        // Cedar recurses on expressions. The deepest permitted policy overflows 512 KiB.
-        "kgents-policy" => 1024,
+        // Cedar recurses on expressions. The deepest permitted policy overflows 1.5 MiB.
+        "kgents-policy" => 3072,
         // JSON nests up to 128 levels, which overflow 64 KiB.
         "kgents-gateway" | "kgents-decide" | "kgents-reflexes" => 128,
         // These take only WIT records, which cannot be recursive.
