@@ -7,6 +7,8 @@ use serde_saphyr::Spanned;
 /// The maximum bytes of text that aliases may add to a file. Each `*name` repeats all of its
 /// `&name`, so a small file could otherwise expand into a huge document.
 const REPEATED_BYTES_MAX: usize = 1024 * 1024;
+/// The most lists, maps and scalars in a file.
+const NODES_MAX: usize = 250_000;
 
 /// A value and its position in the file.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,6 +74,7 @@ impl Node {
             with_snippet: false,
             reject_unsupported_tags: true,
             budget: serde_saphyr::budget! {
+                max_nodes: NODES_MAX,
                 max_total_scalar_bytes: text.len().saturating_add(REPEATED_BYTES_MAX),
             },
         };

@@ -261,6 +261,9 @@ impl Authority {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(refuse("the token is too long"));
         }
+        if jsonwebtoken::decode_header(token).is_ok_and(|header| header.crit.is_some()) {
+            return Err(refuse(CRITICAL));
+        }
         let mut rules = Validation::new(Algorithm::ES256);
         // Expiry is checked below against `now_ms`.
         rules.validate_exp = false;
@@ -269,9 +272,6 @@ impl Authority {
         rules.set_audience(&[&self.trust_domain]);
         let read = jsonwebtoken::decode::<Claims>(token, &self.decoding, &rules)
             .map_err(|e| refuse(reason(&e)))?;
-        if read.header.crit.is_some() {
-            return Err(refuse(CRITICAL));
-        }
         let claims = read.claims;
         let expires_ms = claims.exp.saturating_mul(1000);
         if now_ms >= expires_ms {
