@@ -80,7 +80,7 @@ impl Layer {
         self.copy(path, from, 0o755)
     }
 
-    /// Adds the shared libraries of a program at their paths, except those below `except`.
+    /// Adds the shared libraries of a program, except those below `except`.
     pub fn libraries(&mut self, program: &Path, except: Option<&Path>) -> Result<()> {
         // `cargo run` sets a library path under which the toolchain has a different name.
         let listed = output(
@@ -93,13 +93,9 @@ impl Layer {
             "`{}` lacks libraries:\n{listed}",
             program.display()
         );
-        for library in listed
-            .split_whitespace()
-            .filter(|word| word.starts_with('/'))
-        {
-            let from = Path::new(library);
+        for (from, to) in library_paths(&listed) {
             if except.is_none_or(|folder| !from.starts_with(folder)) {
-                self.copy(library.trim_start_matches('/'), from, 0o755)?;
+                self.copy(to.strip_prefix("/")?, from, 0o755)?;
             }
         }
         Ok(())
@@ -131,5 +127,44 @@ impl Layer {
         self.entries.insert(path.to_owned());
         let appended = self.archive.append_data(&mut header, path, content);
         appended.with_context(|| format!("cannot add `{}` to the image", path.display()))
+    }
+}
+
+/// The files in the output of `ldd`, each with its path in the image. The image has no `ld.so.cache`,
+/// so all but the loader go into the folder of the C library, where the loader always looks.
+fn library_paths(listed: &str) -> impl Iterator<Item = (&Path, PathBuf)> {
+    fn file(line: &str) -> Option<&Path> {
+        let mut words = line.split_whitespace();
+        words.find(|word| word.starts_with('/')).map(Path::new)
+    }
+    let mut files = listed.lines().filter_map(file);
+    let libc = files.find(|path| path.ends_with("libc.so.6"));
+    listed.lines().filter_map(move |line| {
+        let from = file(line)?;
+        let to = match (libc, line.split_once(" => ")) {
+            (Some(libc), Some((name, _))) => libc.with_file_name(name.trim()),
+            _ => from.to_owned(),
+        };
+        Some((from, to))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_library_of_another_compiler_goes_beside_the_c_library() {
+        let listed = "\tlinux-vdso.so.1 (0x1)\n\
+            \tlibgcc_s.so.1 => /opt/gcc/lib/libgcc_s.so.1 (0x2)\n\
+            \tlibc.so.6 => /lib/gnu/libc.so.6 (0x3)\n\
+            \t/lib64/ld.so.2 (0x4)\n";
+        let placed: Vec<_> = library_paths(listed).map(|(_, to)| to).collect();
+        let expected = [
+            "/lib/gnu/libgcc_s.so.1",
+            "/lib/gnu/libc.so.6",
+            "/lib64/ld.so.2",
+        ];
+        assert_eq!(placed, expected.map(PathBuf::from));
     }
 }
