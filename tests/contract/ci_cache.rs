@@ -64,15 +64,12 @@ impl Machine {
         self.0.path().join("a home.d").join(relative)
     }
 
-    /// The cached file whose name starts and ends so.
-    fn cached(&self, folder: &str, start: &str, end: &str) -> PathBuf {
-        let entries = fs::read_dir(self.path("cache/build").join(folder)).unwrap();
-        let mut entries = entries.map(Result::unwrap);
-        let found = entries.find(|entry| {
-            let name = entry.file_name().into_string().unwrap();
-            name.starts_with(start) && name.ends_with(end)
-        });
-        found.unwrap().path()
+    /// The cached native library of the crate `third`.
+    fn cached_library(&self) -> PathBuf {
+        let mut find = Command::new("find");
+        find.arg(self.path("cache/build/debug"));
+        let found = run(find.args(["-name", "libthird*.rlib"])).unwrap();
+        found.lines().next().unwrap().into()
     }
 
     /// Runs a script in a new clone, in which the crate `broken` does not compile.
@@ -151,7 +148,7 @@ fn a_damaged_oversized_or_busy_cache_costs_only_time() {
         assert!(log.contains(reason), "{log}");
         assert!(log.contains("Compiling third"), "{log}");
     };
-    fs::write(machine.cached("debug/deps", "libthird", ".rlib"), "cut").unwrap();
+    fs::write(machine.cached_library(), "cut").unwrap();
     check(machine.build(None, BUILD), "damaged");
     fs::remove_dir_all(machine.path("cache/build/debug/build")).unwrap();
     check(machine.build(None, BUILD), "damaged");

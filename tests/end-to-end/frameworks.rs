@@ -162,6 +162,8 @@ fn the_python_peers_pass_the_linter() {
     let mut ruff = Command::new(&python);
     let linted = ruff
         .args(["-m", "ruff", "check", "--no-cache"])
+        // It takes the folders of its working directory for the project's own packages.
+        .current_dir(root())
         .args(
             ["tests/peers", "tests/third-party", "tests/cluster"].map(|folder| root().join(folder)),
         )
