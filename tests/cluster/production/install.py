@@ -39,7 +39,9 @@ async def certificate(host: str, stem: Path) -> tuple[Path, Path]:
 
 async def start_registry(kgents: Path) -> None:
     """Creates the CA, and serves the Spin application under the chart's version and under `next`."""
-    await run("openssl", "req", "-x509", *NEW_KEY, "-subj", "/CN=ca", "-keyout", CA.with_suffix(".key"), "-out", CA)
+    # Python refuses a CA without this extension.
+    subject = ["-subj", "/CN=ca", "-addext", "keyUsage=critical,keyCertSign"]
+    await run("openssl", "req", "-x509", *NEW_KEY, *subject, "-keyout", CA.with_suffix(".key"), "-out", CA)
     crt, key = await certificate(REGISTRY, WORK / "registry")
     config = {
         "version": "0.1",

@@ -65,6 +65,8 @@ async def seconds_until_found_abroad(cluster: Cluster, abroad: User) -> float:
         await eventually(is_listed, seconds=60, pause=0.1)
 
     found = await callers.run_flow(abroad, find_newcomer)
+    if found.error:
+        raise Failed(found.error)
     await cluster.kubectl("-n shop delete agentcard,service newcomer")
     return found.ended - began
 
