@@ -8,7 +8,7 @@ use kgents_caller::{
 use super::diagnosis::{Step, other_cluster, principal_kind, principal_name};
 use crate::bindings::explaining::{Advice, Call, Ending, Request, Surroundings};
 use crate::callers::is_address;
-use crate::codes::{Cause, PolicyAction, RoutingMethod};
+use crate::codes::{Cause, PolicyAction, Reason, RoutingMethod};
 
 const CHECK: &str = "kgents check";
 
@@ -188,6 +188,14 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
                 format!("{first}, or edit the rule; to read it, run"),
                 format!("kgents reflex explain {rule}"),
             )
+        }
+        (Step::Routing, _) if is_operator && call.reason() == Reason::UnknownAgent => {
+            let (agent, cluster) = call.target.rsplit_once("--")?;
+            let text = format!(
+                "if `{cluster}` is a cluster, its policies must permit `export` of `{agent}`, and this \
+                 cluster's must permit `import`; to list the clusters, run"
+            );
+            advice(text, "kgents federation status".to_owned())
         }
         (Step::Budget, _) if is_operator && !call.account.is_empty() => larger_budget(call),
         _ => return None,

@@ -68,6 +68,17 @@ fn request(lines: &str) -> Request {
 }
 
 #[test]
+fn an_operator_learns_that_an_unknown_agent_of_another_cluster_may_not_be_shared() {
+    let next = |target: &str, is_operator| {
+        let call = call(&format!("0 {target} UNKNOWN_AGENT 0-1"));
+        remedy::after_failure(&call, Step::Routing, is_operator).text
+    };
+    assert!(next("trips--eu", true).contains("permit `export` of `trips`"));
+    assert_eq!(next("trips--eu", false), "list the agents with");
+    assert_eq!(next("trips", true), "list the agents with");
+}
+
+#[test]
 fn the_cause_is_the_deepest_failure_that_explains_the_one_above() {
     for (lines, expected) in [
         ("0 a ok 0-9, 1 b ok 1-2", None),
