@@ -4,7 +4,9 @@ kind: Policy
 metadata: { name: federation }
 spec:
   cedar: |
-    // Only the tenant `shop` shares agents with other clusters, and only those that it labels.
+    // Only the tenant `shop` shares agents with other clusters, and only those that it labels. For another
+    // tenant, add copies of the three statements whose ids have `shop`, and replace that word in the copies.
+    // A tenant's own Policy cannot permit `export`.
     @id("shop-exports")
     permit (principal, action == Action::"export", resource is Agent)
     when { resource has namespace && resource.namespace == "shop" }
@@ -27,6 +29,7 @@ spec:
     when { resource has labels && resource.labels.contains("shared-by=shop") };
 
     // Name your administrators here, so that their reports, erasures and removals reach both clusters.
+    // `k8s.ada` is the Kubernetes user `ada`.
     @id("administrators-of-other-clusters")
     permit (
       principal in Group::"clusters",

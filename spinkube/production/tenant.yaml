@@ -1,4 +1,4 @@
-# The tenant `shop`. For another tenant, replace that word.
+# The tenant `shop`. For another tenant, replace that word. rules.yaml decides whose agents are shared.
 apiVersion: v1
 kind: Namespace
 metadata:

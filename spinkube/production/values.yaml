@@ -1,4 +1,5 @@
 # Helm values that both clusters share. See docs/operate/production.md.
+# Replace the registry, the ingress controller's class and namespace, and the namespace of Prometheus.
 image:
   repository: registry.example.com/team/kgents
 
@@ -23,7 +24,7 @@ budget:
 spinkube:
   serve: true
   registry: registry.example.com/team/reflexes
-  # Only for a registry with a private CA.
+  # Only for a registry with a private CA. Otherwise remove this line, and create no such Secret.
   caCertSecret: registry-ca
 
 ingress:
@@ -33,6 +34,11 @@ ingress:
   from:
     - namespaceSelector:
         matchLabels: { kubernetes.io/metadata.name: traefik }
+
+# With the Prometheus Operator, turn these on. Otherwise load the chart's files/alerts.yaml yourself.
+monitoring:
+  serviceMonitor: false
+  prometheusRule: false
 
 federation:
   enabled: true

@@ -152,7 +152,7 @@ place of all these SpinApps. A component there runs in the nucleus, in place of 
 {{- $_ := merge $defaults (dict "deciders" (dict . (printf "http://kgents-%s.%s" . (include "kgents.domain" $)))) -}}
 {{- end -}}
 {{- if .Values.federation.enabled -}}
-{{- $advertise := required "set federation.advertise to the HOST:PORT at which other clusters reach this one" .Values.federation.advertise -}}
+{{- $advertise := required "set federation.advertise to the HOST:PORT at which other clusters reach this one, and give this cluster its own mesh.cluster and mesh.trust_domain; or turn off federation.enabled" .Values.federation.advertise -}}
 {{- $federation := dict "listen" (print $host ":8425") "advertise" $advertise -}}
 {{- if .Values.federation.joinSecret -}}
 {{- $_ := set $federation "join_file" "/var/run/kgents/join/token" -}}
