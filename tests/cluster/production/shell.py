@@ -85,7 +85,9 @@ class Cluster:
         return listed
 
     async def apply(self, *objects: Json) -> None:
-        await self.kubectl("apply -f -", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
+        listed = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+        # Validation downloads the schemas, which a busy API server takes too long to merge after new CRDs.
+        await self.kubectl("apply --validate=false -f -", stdin=listed)
 
     async def kgents(self, words: str, *more: object) -> str:
         return await run(self.binary, "--context", self.name, *words.split(), *more)
