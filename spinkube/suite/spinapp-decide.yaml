@@ -38,4 +38,4 @@ spec:
       cpu: 100m
       memory: 128Mi
     limits:
-      memory: 3Gi
+      memory: 5Gi

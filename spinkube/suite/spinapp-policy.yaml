@@ -38,4 +38,4 @@ spec:
       cpu: 100m
       memory: 96Mi
     limits:
-      memory: 3Gi
+      memory: 5Gi

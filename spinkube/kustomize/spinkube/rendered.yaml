@@ -237,7 +237,7 @@ data:
           "replicas": 1,
           "resources": {
             "limits": {
-              "memory": "3Gi"
+              "memory": "5Gi"
             },
             "requests": {
               "cpu": "50m",

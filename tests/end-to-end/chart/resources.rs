@@ -55,12 +55,12 @@ fn the_resources_of_a_decider_are_merged_over_the_defaults() {
         (
             "limits.cpu=2",
             request("96Mi"),
-            json!({ "cpu": 2, "memory": "3Gi" }),
+            json!({ "cpu": 2, "memory": "5Gi" }),
         ),
-        ("requests.memory=1Gi", request("1Gi"), limit("3Gi")),
+        ("requests.memory=1Gi", request("1Gi"), limit("5Gi")),
         ("limits.memory=null", request("96Mi"), json!(null)),
         // An inherited amount gives way.
-        ("requests.memory=4Gi", request("4Gi"), limit("4Gi")),
+        ("requests.memory=6Gi", request("6Gi"), limit("6Gi")),
         ("limits.memory=80Mi", request("80Mi"), limit("80Mi")),
     ] {
         let values = format!("spinkube.serve=true,spinkube.deciders.policy.resources.{own}");
