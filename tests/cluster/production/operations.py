@@ -21,13 +21,6 @@ CUT_SECONDS = 120
 CA_SIGNS_AFTER_SECONDS = 15
 
 
-async def wait_for_alert(cluster: Cluster, name: str) -> None:
-    async def is_firing() -> None:
-        expect(name, await firing_alerts(cluster))
-
-    await eventually(is_firing, pause=10)
-
-
 @dataclass
 class Operator:
     clusters: list[Cluster]
@@ -50,16 +43,22 @@ class Operator:
         await cluster.settle()
 
     async def kill_leader(self, cluster: Cluster) -> float:
-        """Waits for the alert, as an operator would. Returns the time of the kill."""
+        """Returns the time of the kill."""
         replicas = (await cluster.json("status"))["database"]["replicas"]
         [leader] = [replica["address"] for replica in replicas if replica["is_leader"]]
-        os.kill(nucleus_processes(cluster)[leader.split(":")[0]], signal.SIGKILL)
+        address = leader.split(":")[0]
+        process = nucleus_processes(cluster)[address]
+        os.kill(process, signal.SIGKILL)
         killed = time.time()
+
+        async def has_restarted() -> None:
+            if nucleus_processes(cluster).get(address, process) == process:
+                raise Failed(f"the replica at {address} has not started again")
 
         async def has_standby() -> None:
             expect("'is_leader': False", (await cluster.json("status"))["database"]["replicas"])
 
-        await wait_for_alert(cluster, "KgentsLeaderFailed")
+        await eventually(has_restarted)
         await cluster.settle()
         await eventually(has_standby)
         return killed
@@ -100,7 +99,11 @@ class Operator:
         """The agent fails its calls and passes its probes, until an alert tells the operator."""
         broken = cluster.folder / "broken-crawler"
         broken.touch()
-        await wait_for_alert(cluster, "KgentsAgentCallsFailing")
+
+        async def is_noticed() -> None:
+            expect("KgentsAgentCallsFailing", await firing_alerts(cluster))
+
+        await eventually(is_noticed, pause=10)
         broken.unlink()
 
         async def is_repaired() -> None:

@@ -10,8 +10,6 @@ use kgents_tests::{Agent, Client, Mesh, Postgres, until};
 use super::{SPEND, SetOnDrop, TOKENS, Task, arrivals, call, leads, occurrences, replica, start};
 use crate::routing::{Agents, FLIGHTS, HOTELS, turn};
 
-/// The metric of a leader whose predecessor has released the lease.
-const NO_FAILOVER: &str = "\nkgents_failover_timestamp_seconds 0\n";
 /// What a data folder may hold when the state is in a database.
 const LOCAL_FILES: [&str; 16] = [
     ".configuration",
@@ -31,6 +29,15 @@ const LOCAL_FILES: [&str; 16] = [
     "sidecars",
     "replaced",
 ];
+
+/// The value from which Prometheus raises `KgentsLeaderFailed`.
+fn failover_seconds(leader: &Mesh) -> u64 {
+    let metrics = leader.metrics();
+    let value = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("kgents_failover_timestamp_seconds "));
+    value.unwrap().parse().unwrap()
+}
 
 #[test]
 #[ignore = "slow"]
@@ -67,7 +74,7 @@ fn a_standby_takes_over_with_all_state_after_a_kill_and_fails_no_call_in_a_stop(
     let agent = Agent::start();
     let [mut first, mut second] = start(&agent, || replica(&server, &server.url(), 3 * TOKENS));
     assert!(leads(&first) && !leads(&second));
-    assert!(first.metrics().contains(NO_FAILOVER));
+    assert_eq!(failover_seconds(&first), 0);
     let token = second.token(&["--agent", "planner"]);
     let planner = |replica: &Mesh| Client::new(replica.url(), Some(&token));
     let key = second.json(&["keys", "create", "--user", "sam"]);
@@ -91,7 +98,8 @@ fn a_standby_takes_over_with_all_state_after_a_kill_and_fails_no_call_in_a_stop(
     // The standby holds this call until it leads.
     events.push(call(&planner(&second), SPEND).unwrap());
     assert!(leads(&second));
-    assert!(!second.metrics().contains(NO_FAILOVER));
+    let failover = failover_seconds(&second);
+    assert_ne!(failover, 0);
     call(&eve, "use 1").expect("a failover applies no file that only the standby has");
     let admin = Client::new(second.admin_url(), None);
     assert_eq!(admin.get("/readyz").status, 200);
@@ -107,7 +115,11 @@ fn a_standby_takes_over_with_all_state_after_a_kill_and_fails_no_call_in_a_stop(
     first.up();
     assert!(!leads(&first));
     events.extend(stop_under_load(&mut second, &first));
-    assert!(first.metrics().contains(NO_FAILOVER));
+    assert_eq!(
+        failover_seconds(&first),
+        failover,
+        "a handover neither hides a failover nor counts as one"
+    );
     first.verified();
     let trail = first.trail();
     for event in &events {

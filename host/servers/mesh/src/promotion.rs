@@ -1,7 +1,7 @@
 //! Opens the subsystems on a replica that has won the election, and resigns if that fails.
 
 use kgents_config::Config;
-use kgents_ports::clock::{Clock as _, SystemClock};
+use kgents_storage_backend::postgres::Lease;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry as Metrics;
 use tokio::task::block_in_place;
@@ -15,12 +15,11 @@ use crate::standby::{self, Standby};
 use crate::{Failure, handler};
 
 /// Registers the metric from which Prometheus learns that a leader has failed.
-fn register_failover(metrics: &mut Metrics, follows_failure: bool) {
-    let now_seconds = (SystemClock.now_ms() / 1000).cast_signed();
+fn register_failover(metrics: &mut Metrics, lease: &Lease) {
     metrics.register(
         "kgents_failover_timestamp_seconds",
-        "Unix time at which this replica took over from a leader that had failed, or 0 after a planned handover. Only the leader has it",
-        ConstGauge::new(if follows_failure { now_seconds } else { 0 }),
+        "Unix time at which a replica last took over from a leader that had failed, or 0. A planned handover keeps the value. Only the leader has it",
+        ConstGauge::new(lease.failover_seconds().cast_signed()),
     );
 }
 
@@ -50,18 +49,16 @@ impl Standby {
             Ok(last)
         })?;
         if let Some(database) = self.state.database() {
-            anyhow::ensure!(self.lease.is_some(), "this replica is not the leader");
+            let Some(lease) = &self.lease else {
+                anyhow::bail!("this replica is not the leader");
+            };
             // The mesh may have been exported while this replica waited.
             database.require_active().map_err(Failure::from)?;
             block_in_place(|| self.state.clear_stale_caches()).map_err(Failure::from)?;
             self.state.claim_caches().map_err(Failure::from)?;
             block_in_place(|| self.preloaded.store_vectors(&self.state));
             standby::register_role(&mut self.metrics, true);
-            let follows_failure = self
-                .lease
-                .as_ref()
-                .is_some_and(|lease| lease.follows_failure());
-            register_failover(&mut self.metrics, follows_failure);
+            register_failover(&mut self.metrics, lease);
         }
         let inputs = Inputs {
             config: &config,

@@ -8,7 +8,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::net::TcpStream;
 use tokio_postgres::types::Type;
@@ -172,6 +172,9 @@ impl Election {
             ),
             _ => None,
         };
+        if let Some(leader) = &leader {
+            self.candidate.failover_seconds = leader.failover_seconds;
+        }
         let [own, other] = [Some(&self.candidate), leader.as_ref()]
             .map(|leader| leader?.folder_id.as_ref()?.split('/').next());
         self.has_same_folder = own.is_some() && own == other;
@@ -239,6 +242,10 @@ impl Election {
 
     /// Takes the lease, if it still has this version.
     async fn campaign(&mut self, version: Version, vacancy: Vacancy) -> io::Result<Poll> {
+        if vacancy != Vacancy::Free {
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+            self.candidate.failover_seconds = now.as_secs();
+        }
         let pool = &self.pool;
         let sealed = pool
             .cipher
@@ -277,7 +284,6 @@ impl Election {
         Ok(Poll::Elected(Lease::start(
             Arc::clone(pool),
             epoch,
-            vacancy,
             self.candidate.clone(),
             self.heartbeat.take(),
         )))

@@ -12,7 +12,6 @@ use tokio::task::JoinHandle;
 use tokio_postgres::types::Type;
 use tracing::debug;
 
-use super::candidacy::Vacancy;
 use super::pool::{ANOTHER_LEADS, HAS_LOST_WRITES, Pool, column};
 use super::replicas::Heartbeat;
 
@@ -41,6 +40,8 @@ pub struct Leader {
     pub seeks_successor: bool,
     /// Whether its release tells a standby which faults of their settings it shares.
     pub compares_faults: bool,
+    /// The Unix time of the last failover, or 0 if none is known. A successor keeps it in a handover.
+    pub failover_seconds: u64,
     /// Whether it is late in renewing its lease. All other fields are then empty.
     #[serde(skip)]
     pub is_in_doubt: bool,
@@ -50,7 +51,6 @@ pub struct Leader {
 pub struct Lease {
     shared: Arc<Shared>,
     epoch: i64,
-    vacancy: Vacancy,
     leader: Leader,
     renewing: JoinHandle<()>,
     _heartbeat: Option<Heartbeat>,
@@ -67,7 +67,6 @@ impl Lease {
     pub(super) fn start(
         pool: Arc<Pool>,
         epoch: i64,
-        vacancy: Vacancy,
         leader: Leader,
         heartbeat: Option<Heartbeat>,
     ) -> Self {
@@ -84,7 +83,6 @@ impl Lease {
         Self {
             shared,
             epoch,
-            vacancy,
             leader,
             renewing,
             _heartbeat: heartbeat,
@@ -96,9 +94,9 @@ impl Lease {
         self.epoch
     }
 
-    /// Whether the previous leader ended or fell silent without releasing the lease.
-    pub fn follows_failure(&self) -> bool {
-        self.vacancy != Vacancy::Free
+    /// The Unix time at which a leader was last replaced without having released the lease, or 0.
+    pub const fn failover_seconds(&self) -> u64 {
+        self.leader.failover_seconds
     }
 
     /// Whether this process may no longer write.
