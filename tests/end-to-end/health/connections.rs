@@ -178,6 +178,22 @@ fn agent_at(suffix: &str, url: &str, ca_file: Option<&Path>) -> Flaky {
 }
 
 #[test]
+fn a_machine_without_ca_certificates_gets_one_warning_and_serves_plain_http() {
+    let dir = tempfile::tempdir().unwrap();
+    let no_certificates = dir.path().join("empty.pem");
+    std::fs::write(&no_certificates, "").unwrap();
+    let agent = Flaky::start(WEATHER, "plain");
+    let mut mesh = Mesh::folders(with_agents(Setup::default(), [&agent]));
+    mesh.set_env("SSL_CERT_FILE", no_certificates.to_str().unwrap());
+    mesh.set_env("SSL_CERT_DIR", dir.path().to_str().unwrap());
+    mesh.up();
+    let answer = mesh.client().say(&agent.path(), "hi");
+    assert_eq!(answerer(&answer), Some("weather-plain"));
+    let log = mesh.log();
+    assert_eq!(log.matches("install ca-certificates").count(), 1, "{log}");
+}
+
+#[test]
 fn a_ca_file_is_trusted_for_its_agent_only() {
     if !has("openssl") {
         return;
