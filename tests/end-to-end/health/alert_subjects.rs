@@ -16,7 +16,7 @@ fn alert(client: &Client, name: &str) -> Option<Value> {
 
 /// Waits until the status and the metrics name `subject`, and returns the alert's message.
 #[track_caller]
-fn until_named(mesh: &Mesh, name: &str, subject: &str) -> String {
+pub fn until_named(mesh: &Mesh, name: &str, subject: &str) -> String {
     let found = until(&format!("{name} about {subject}"), || {
         alert(&mesh.client(), name).filter(|alert| alert["subjects"] == json!([subject]))
     });
@@ -30,7 +30,7 @@ fn until_named(mesh: &Mesh, name: &str, subject: &str) -> String {
 }
 
 #[track_caller]
-fn until_ended(mesh: &Mesh, name: &str) {
+pub fn until_ended(mesh: &Mesh, name: &str) {
     until(&format!("the end of {name}"), || {
         alert(&mesh.client(), name).is_none().then_some(())
     });

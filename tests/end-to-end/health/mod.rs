@@ -1,6 +1,6 @@
 //! Agents that fail, and how the mesh and its operator react.
 
-mod alert_subjects;
+pub mod alert_subjects;
 mod connections;
 mod ejection;
 mod example_decider;

@@ -7,6 +7,7 @@
 mod callers_rules;
 pub mod cluster;
 mod guards;
+mod invalid_policies;
 mod limits;
 mod logins;
 mod names;

@@ -61,6 +61,7 @@ pub struct PolicyStore {
     trust_domain: String,
     answers: quick_cache::sync::Cache<CacheKey, PolicyDecision>,
     problems: Mutex<Vec<String>>,
+    invalid_resources: Mutex<Vec<String>>,
     loading: Mutex<()>,
     listener: Mutex<Option<changes::Listener>>,
     failure_logged_at: Mutex<Option<Instant>>,
@@ -167,6 +168,7 @@ impl PolicyStore {
             trust_domain: trust_domain.to_owned(),
             answers: quick_cache::sync::Cache::new(CACHE_CAPACITY),
             problems: Mutex::default(),
+            invalid_resources: Mutex::default(),
             loading: Mutex::new(()),
             listener: Mutex::new(None),
             failure_logged_at: Mutex::new(None),
@@ -209,6 +211,16 @@ impl PolicyStore {
     /// Records that the files could not be read. The old set stays active.
     pub fn unreadable(&self, problem: String) {
         *self.problems.lock() = vec![problem];
+    }
+
+    /// Records the names of the Kubernetes resources whose latest policies failed to load.
+    pub fn set_invalid_resources(&self, names: Vec<String>) {
+        *self.invalid_resources.lock() = names;
+    }
+
+    /// Returns the names of the Kubernetes resources whose latest policies failed to load.
+    pub fn invalid_resources(&self) -> Vec<String> {
+        self.invalid_resources.lock().clone()
     }
 
     /// Returns the ids of the active policies, sorted.

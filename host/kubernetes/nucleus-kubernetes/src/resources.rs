@@ -293,8 +293,19 @@ impl Resources {
                 None => self.stored.records.remove(&key),
             };
         }
+        self.report_invalid_policies();
         self.activate(&changed);
         Ok(())
+    }
+
+    /// Feeds the alert `PoliciesInvalid`: without it, a misspelt `forbid` would go unnoticed.
+    fn report_invalid_policies(&self) {
+        let records = self.stored.records.values();
+        let invalid = records
+            .filter(|record| record.key.kind == Kind::Policy && record.problem.is_some())
+            .map(|record| record.key.to_string());
+        let policies = &self.services.policies;
+        policies.set_invalid_resources(invalid.collect());
     }
 
     fn activate(&mut self, changed: &BTreeSet<Key>) {

@@ -199,11 +199,12 @@ impl Statuses {
         let problems = handles.policies.status().problems;
         // A problem begins with its file, and may go on to quote the policy.
         let files = problems.iter().filter_map(|line| line.split(':').next());
+        let resources = handles.policies.invalid_resources();
         [
             Condition::about(
                 AlertName::PoliciesInvalid,
                 "the latest policies are not in force",
-                files.map(str::to_owned).collect(),
+                files.map(str::to_owned).chain(resources).collect(),
             ),
             Condition::when(
                 AlertName::ProposalBacklog,
