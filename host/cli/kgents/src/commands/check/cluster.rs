@@ -1,12 +1,13 @@
 //! Checks a remote mesh: its objects in Kubernetes, then the mesh itself.
 
-use kgents_kubernetes_api::{CONTROLLER, Client, Error, NUCLEUS_POD, injection, kinds, request};
+use kgents_kubernetes_api::{CONTROLLER, Client, Error, injection, kinds, request};
 use kgents_types::caller::display_path;
 use kgents_types::error_chain;
 use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::Value;
 
+use super::pods::Pods;
 use super::{Finding, problems};
 use crate::clock;
 use crate::remote::Target;
@@ -17,6 +18,9 @@ const SHOWN_MAX: usize = 10;
 const EVENT_AGE_MAX_MS: i64 = 150_000;
 /// A leader renews every few seconds; the rest allows for clock skew.
 const LEASE_AGE_MAX_MS: i64 = 60_000;
+/// The components of every installation, and those that only SpinKube adds.
+const COMPONENTS: [&str; 2] = ["nucleus", "controller"];
+const SPINAPP_COMPONENTS: [&str; 2] = ["gateway", "deciders"];
 const INSTALL: &str = "helm upgrade --install kgents spinkube/chart -n kgents --create-namespace";
 
 pub async fn findings(target: Target) -> Vec<Finding> {
@@ -62,7 +66,13 @@ async fn installation(client: &Client, namespace: &str) -> Vec<Finding> {
             .items)
     };
     let mut findings = Vec::new();
-    for component in ["nucleus", "controller"] {
+    let events = list(
+        kinds::named("", "v1", "Event", "events"),
+        Some(namespace),
+        "",
+    )
+    .await;
+    for component in COMPONENTS.into_iter().chain(SPINAPP_COMPONENTS) {
         let labels =
             format!("app.kubernetes.io/name=kgents,app.kubernetes.io/component={component}");
         let found = list(
@@ -71,10 +81,16 @@ async fn installation(client: &Client, namespace: &str) -> Vec<Finding> {
             &labels,
         )
         .await;
-        findings.extend(or_unknown(
-            component,
-            found.map(|all| vec![pods(component, namespace, &all)]),
-        ));
+        let found = found.map(|all| {
+            let pods = Pods {
+                component,
+                namespace,
+                all: &all,
+                events: events.as_deref().unwrap_or_default(),
+            };
+            Vec::from_iter(of_component(&pods))
+        });
+        findings.extend(or_unknown(component, found));
     }
     if findings.iter().any(is_nucleus_down) {
         return findings;
@@ -85,12 +101,6 @@ async fn installation(client: &Client, namespace: &str) -> Vec<Finding> {
         "controller",
         leases.map(|all| vec![leader(namespace, &all)]),
     ));
-    let events = list(
-        kinds::named("", "v1", "Event", "events"),
-        Some(namespace),
-        "",
-    )
-    .await;
     let events = events.map(|all| all.iter().filter_map(recent_failure).collect());
     findings.extend(or_unknown("controller", events));
     let labelled = format!("kgents.io/inject=enabled,kubernetes.io/metadata.name!={namespace}");
@@ -120,6 +130,20 @@ async fn installation(client: &Client, namespace: &str) -> Vec<Finding> {
         ));
     }
     findings
+}
+
+/// Checks a component's pods. A SpinApp without pods is not installed, and has no finding.
+fn of_component(pods: &Pods<'_>) -> Option<Finding> {
+    if !pods.all.is_empty() {
+        return Some(pods.finding());
+    }
+    COMPONENTS.contains(&pods.component).then(|| {
+        Finding::fail(
+            pods.component,
+            format!("no pod in the namespace `{}`", pods.namespace),
+            format!("choose its namespace with --namespace, or install it: {INSTALL}"),
+        )
+    })
 }
 
 /// Checks the result of dry-running a pod in a namespace that is labelled for injection.
@@ -161,14 +185,14 @@ fn or_unknown(subject: &'static str, found: Result<Vec<Finding>, Error>) -> Vec<
     })
 }
 
-fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
+pub(super) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
     value
         .pointer(pointer)
         .and_then(Value::as_str)
         .unwrap_or_default()
 }
 
-fn condition<'a>(object: &'a DynamicObject, kind: &str) -> &'a Value {
+pub(super) fn condition<'a>(object: &'a DynamicObject, kind: &str) -> &'a Value {
     let all = object
         .data
         .pointer("/status/conditions")
@@ -178,47 +202,6 @@ fn condition<'a>(object: &'a DynamicObject, kind: &str) -> &'a Value {
         .flatten()
         .find(|one| text(one, "/type") == kind);
     found.unwrap_or(&Value::Null)
-}
-
-fn pods(component: &'static str, namespace: &str, all: &[DynamicObject]) -> Finding {
-    let is_ready = |pod: &&DynamicObject| text(condition(pod, "Ready"), "/status") == "True";
-    match (all.iter().filter(is_ready).count(), all.first()) {
-        (_, None) => {
-            let fix = format!("choose its namespace with --namespace, or install it: {INSTALL}");
-            Finding::fail(
-                component,
-                format!("no pod in the namespace `{namespace}`"),
-                fix,
-            )
-        }
-        (0, Some(pod)) => {
-            let causes = [
-                text(condition(pod, "PodScheduled"), "/message"),
-                text(
-                    &pod.data,
-                    "/status/containerStatuses/0/lastState/terminated/message",
-                )
-                .trim(),
-                text(
-                    &pod.data,
-                    "/status/containerStatuses/0/state/waiting/message",
-                ),
-                text(condition(pod, "Ready"), "/message"),
-            ];
-            let cause = causes.into_iter().find(|cause| !cause.is_empty());
-            let name = pod.name_any();
-            let message = format!(
-                "pod {name} is not ready: {}",
-                cause.unwrap_or("it is starting")
-            );
-            let mut fix = format!("kubectl -n {namespace} describe pod {name}");
-            if name == NUCLEUS_POD && message.contains("PersistentVolumeClaim") {
-                fix = "provide a volume: set the chart's `persistence.storageClass`".to_owned();
-            }
-            Finding::fail(component, message, fix)
-        }
-        (ready, _) => Finding::ok(component, format!("{ready} of {} pods ready", all.len())),
-    }
 }
 
 /// How long ago an RFC 3339 time was.
@@ -331,7 +314,10 @@ async fn mesh(target: Target) -> Vec<Finding> {
     findings.push(match (mesh.get::<Value>("/v1/agents").await, &login) {
         (Ok(_), Some(login)) => Finding::ok("login", display_path(&login.user.subject)),
         (Ok(_), None) => Finding::ok("login", "the mesh accepts the token"),
-        (Err(error), _) => Finding::fail("login", error_chain(&error), "check the token"),
+        (Err(kgents_client::Error::Refused(refusal)), _) if refusal.status < 500 => {
+            Finding::fail("login", refusal.message, "check the token")
+        }
+        (Err(error), _) => Finding::fail("login", error_chain(&error), FIX),
     });
     if let Some(login) = login {
         let cli_version = env!("CARGO_PKG_VERSION");
