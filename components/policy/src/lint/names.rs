@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::{Mesh, Review};
 use crate::comparison::Test;
 use crate::expression::{comparison, walk};
+use crate::schema::SCHEMA;
 use crate::spelling::is_like;
 
 /// Groups that the mesh or an identity provider fills, and their prefixes.
@@ -13,7 +14,7 @@ const GROUP_PREFIXES: [&str; 4] = ["oauth.", "cluster.", "namespace.", "k8s."];
 /// The annotations that change what a policy does.
 const ANNOTATIONS: [&str; 3] = ["approval", "shadow", "audit"];
 
-/// Checks the agents, users, groups, models and annotations that a policy names.
+/// Checks the agents, users, groups, attributes, models and annotations that a policy names.
 pub(super) fn check(review: &mut Review<'_>, mesh: &Mesh) {
     let policy = review.policy;
     if let (Some(("Agent", name)), Some(agents)) = (policy.entity("resource"), &mesh.agents)
@@ -36,6 +37,15 @@ pub(super) fn check(review: &mut Review<'_>, mesh: &Mesh) {
             _ => return,
         };
         review.warn(message);
+    });
+    walk(&policy.json, |expression| {
+        if let Some((variable, name)) = tested_attribute(expression)
+            && !is_in_schema(name)
+        {
+            review.warn(format!(
+                "tests `{variable} has {name}`, which is always false, since the schema has no such attribute"
+            ));
+        }
     });
     for (name, _) in policy.located.policy.annotations() {
         let is_meant = |known: &&str| {
@@ -75,6 +85,22 @@ pub(super) fn check(review: &mut Review<'_>, mesh: &Mesh) {
             ));
         }
     }
+}
+
+/// The variable and the first attribute of an expression such as `resource has region`.
+fn tested_attribute(expression: &Value) -> Option<(&str, &str)> {
+    let test = expression.get("has")?;
+    let variable = test.get("left")?.get("Var")?.as_str()?;
+    let path = test.get("attr")?;
+    Some((variable, path.get(0).unwrap_or(path).as_str()?))
+}
+
+/// Whether any entity or context declares this attribute. Cedar accepts `has` with any name.
+fn is_in_schema(attribute: &str) -> bool {
+    SCHEMA
+        .split_whitespace()
+        .filter_map(|word| word.strip_suffix(':'))
+        .any(|declared| declared.trim_end_matches('?') == attribute)
 }
 
 /// Whether two names differ only in case, and in one place by at most two letters.

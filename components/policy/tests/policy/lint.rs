@@ -113,6 +113,8 @@ forbid: context has tool && context.tool like "erase*" | tool `erase*` | -
 forbid: context has prompt && context.prompt == "advise" | prompt `advise` | -
 forbid: context has tool && context.tool == "lookup" && context.args.amount > 1 | argument `amount` | -
 forbid: context has args.order.totl | argument `order.totl` | -
+forbid (principal, action, resource) unless { resource has regoin }; | `resource has regoin`, which is always false | -
+forbid: !(context has arg.amount) | `context has arg`, which is always false | -
 forbid (principal, action, resource == Agent::"shpo"); | agent `shpo` | -
 forbid (principal in Group::"suport", action, resource); | group `suport` | -
 forbid (principal == User::"ada@acme.example", action, resource); | no id has | -
