@@ -1,10 +1,11 @@
-//! The gateway as a pod: the nucleus's Service refuses it for a moment, or the pod stops during a call.
+//! The gateway as a pod: the nucleus's Service refuses it for a moment, or either side stops during a call.
 
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread::{self, sleep};
 use std::time::Duration;
 
+use kgents_tests::http::message;
 use kgents_tests::process::free_address;
 use kgents_tests::{Agent, App, Mesh, Runtime, suite, until};
 use rustix::process::Signal;
@@ -87,4 +88,22 @@ fn a_stopping_gateway_pod_finishes_a_long_call() {
     agent.release();
     let answer = call.join().unwrap();
     assert!(answer.json().get("result").is_some(), "{}", answer.text());
+}
+
+#[test]
+fn a_stream_that_a_crash_of_the_nucleus_cuts_off_ends_with_its_event() {
+    let mut mesh = Mesh::start();
+    let agent = Agent::start();
+    mesh.add(&agent);
+    let gateway = gateway(&mesh, mesh.nucleus_url(), &[]);
+    let mut stream = gateway
+        .client(Some(&mesh.token(&[])))
+        .rpc_request("/agents/parrot", "SendStreamingMessage", &message("linger"))
+        .open();
+    let event = stream.header("kgents-event").unwrap().to_owned();
+    stream.event().unwrap();
+    mesh.kill();
+    let last = stream.event().unwrap();
+    let metadata = &last["error"]["data"][0]["metadata"];
+    assert_eq!(metadata["event"], event, "{last}");
 }

@@ -186,19 +186,21 @@ async fn forward_events(
     let Some(mut events) = Events::begin(out, head) else {
         return;
     };
+    // Without the event, the caller could not ask `kgents why` about a stream that a crash cut off.
+    let error_event = |fault: &NucleusError| {
+        let failure = log_failure(setup, fault).in_call(&head.event, head.agent.as_deref());
+        shape.event(Err(&failure))
+    };
     loop {
         let sent = match answer.step().await {
             Ok(Step::Event(event)) => events.send(&shape.event(event.as_ref())).await,
             Ok(Step::Heartbeat) => events.send(&shape.heartbeat()).await,
             Ok(Step::End) => return events.finish(),
             Ok(Step::Begin(_) | Step::Answer(..)) => {
-                let failure = log_failure(setup, &NucleusError::BadResponse(WireError::OutOfOrder));
-                return events.fail(&shape.event(Err(&failure))).await;
+                let fault = NucleusError::BadResponse(WireError::OutOfOrder);
+                return events.fail(&error_event(&fault)).await;
             }
-            Err(fault) => {
-                let failure = log_failure(setup, &fault);
-                return events.fail(&shape.event(Err(&failure))).await;
-            }
+            Err(fault) => return events.fail(&error_event(&fault)).await,
         };
         // Dropping the response tells the nucleus that the caller is gone.
         if sent.is_err() {
