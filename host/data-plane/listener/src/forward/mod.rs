@@ -272,6 +272,7 @@ impl Client {
             },
             None => request.map(Either::Left),
         };
+        http_handler::seen_gateways::forward_address(request.headers_mut(), self.from.ip());
         let is_subscription = subscriptions::is_endless(&request);
         while let Some((leader, mut sender)) = self.hold(work, |it| self.probe(it)).await {
             request = match sender.try_send_request(as_http2(request, leader)?).await {

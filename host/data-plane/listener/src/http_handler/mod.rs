@@ -130,8 +130,8 @@ impl HttpHandler {
             tls,
             shutdown,
             move |mut request, remote| {
-                if kgents_codecs::head::contains(request.headers(), &passthrough::DIGEST) {
-                    request.extensions_mut().insert(remote.ip());
+                if let Some(ip) = seen_gateways::take_address(request.headers_mut(), remote.ip()) {
+                    request.extensions_mut().insert(ip);
                 }
                 if dismissed.as_ref().is_some_and(|it| it.contains(remote)) {
                     LastRequest::mark(&mut request);

@@ -4,10 +4,36 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
+use http::{HeaderMap, HeaderName, HeaderValue};
+use kgents_codecs::{head, passthrough};
+
 /// How long a gateway stays listed after its last call.
 const LISTED_MS: u64 = 10 * 60 * 1000;
 /// More gateway pods than a status page can usefully show.
 const GATEWAYS_MAX: usize = 64;
+
+/// The header in which a standby tells the leader which address a gateway has connected from.
+const ADDRESS: HeaderName = HeaderName::from_static("kgents-gateway-address");
+
+/// Adds the sender's address to a gateway's request that a standby forwards.
+pub(crate) fn forward_address(headers: &mut HeaderMap, from: IpAddr) {
+    if head::contains(headers, &passthrough::DIGEST)
+        && let Ok(address) = HeaderValue::try_from(from.to_string())
+    {
+        headers.insert(ADDRESS, address);
+    }
+}
+
+/// Returns the address of the gateway behind a request that arrived from `remote`, or `None` if no
+/// gateway sent it. Only the status shows this address, so a gateway gains nothing by forging it.
+pub(super) fn take_address(headers: &mut HeaderMap, remote: IpAddr) -> Option<IpAddr> {
+    if !head::contains(headers, &passthrough::DIGEST) {
+        return None;
+    }
+    let forwarded = headers.remove(ADDRESS);
+    let forwarded = forwarded.and_then(|address| address.to_str().ok()?.parse().ok());
+    Some(forwarded.unwrap_or(remote))
+}
 
 /// An authenticated gateway process.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +74,21 @@ impl SeenGateways {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_gateway_behind_a_standby_keeps_its_own_address() {
+        let [gateway, standby] = [1, 2].map(|number| IpAddr::from([10, 0, 0, number]));
+        let mut headers = HeaderMap::new();
+        forward_address(&mut headers, gateway);
+        assert!(headers.is_empty());
+        assert_eq!(take_address(&mut headers, standby), None);
+
+        headers.insert(passthrough::DIGEST, HeaderValue::from_static(""));
+        assert_eq!(take_address(&mut headers, gateway), Some(gateway));
+        forward_address(&mut headers, gateway);
+        assert_eq!(take_address(&mut headers, standby), Some(gateway));
+        assert!(!headers.contains_key(ADDRESS));
+    }
 
     #[test]
     fn silent_gateways_are_dropped_oldest_first() {
