@@ -359,7 +359,7 @@ groups:
             were cut off. A planned stop does not fire this alert.
           action: >-
             Read the log of the replica that failed. If Kubernetes killed it for lack of memory, raise its limit.
-          command: kubectl -n kgents logs -l app.kubernetes.io/component=nucleus --prefix --previous --tail 100
+          command: kubectl -n kgents logs -l app.kubernetes.io/component=nucleus --prefix --previous --ignore-errors --tail 100
       - alert: KgentsNoLeader
         expr: sum without (instance, pod) (kgents_leader) == 0
         for: 1m

@@ -192,8 +192,8 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
         (Step::Routing, _) if is_operator && call.reason() == Reason::UnknownAgent => {
             let (agent, cluster) = call.target.rsplit_once("--")?;
             let text = format!(
-                "if `{cluster}` is a cluster, its policies must permit `export` of `{agent}`, and this \
-                 cluster's must permit `import`; to list the clusters, run"
+                "if `{cluster}` is a cluster, its policies must permit `export` of `{agent}`, which may \
+                 need a label on its card, and this cluster's must permit `import`; to list the clusters, run"
             );
             advice(text, "kgents federation status".to_owned())
         }
@@ -236,7 +236,10 @@ fn general(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             format!("find out why `{target}` is slow, or raise its caller's `timeout`"),
             None,
         ),
-        Step::Caller => advice("raise the timeout of the caller's own client", None),
+        Step::Caller => advice(
+            "raise the timeout of the caller's own client, or find out whether the caller or its cluster has crashed",
+            None,
+        ),
         Step::Authentication if call.policy == "removed-user" => advice(
             "an administrator can undo that with `kgents access readmit-user`",
             None,

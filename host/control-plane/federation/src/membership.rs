@@ -15,6 +15,17 @@ use std::sync::Arc;
 /// How many members are notified when this cluster leaves. Gossip informs the rest.
 const NOTIFIED_MAX: usize = 16;
 
+/// Explains why the invitation cannot be read. On Kubernetes, the file is absent until the kubelet has
+/// noticed its Secret.
+fn unreadable(error: std::io::Error) -> Failure {
+    if error.kind() == std::io::ErrorKind::NotFound {
+        let message = "the file does not exist yet; on Kubernetes, it appears within two minutes \
+                       after you create the Secret that `federation.joinSecret` names";
+        return Failure::new(FailureKind::Unavailable, message);
+    }
+    unavailable(error)
+}
+
 impl Federation {
     pub(crate) fn invite(&self, ttl_ms: u64) -> Result<(String, u64), Failure> {
         self.check_member()?;
@@ -253,7 +264,7 @@ impl Federation {
         };
         loop {
             let joining = async {
-                let token = kgents_upstream::dial::secret_file(file).map_err(unavailable)?;
+                let token = kgents_upstream::dial::secret_file(file).map_err(unreadable)?;
                 let known = Some(digest(token.as_bytes()));
                 if self.secrets.lock().joined_with != known {
                     self.join(&token).await?;
@@ -327,4 +338,18 @@ fn evicted() -> Failure {
 
 fn refused(message: &str) -> Failure {
     Failure::new(FailureKind::Refused, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Error, ErrorKind};
+
+    use super::unreadable;
+
+    #[test]
+    fn only_a_missing_invitation_is_explained_as_a_wait() {
+        let message = |kind| unreadable(Error::from(kind)).message;
+        assert!(message(ErrorKind::NotFound).contains("`federation.joinSecret`"));
+        assert_eq!(message(ErrorKind::PermissionDenied), "permission denied");
+    }
 }
