@@ -43,6 +43,12 @@ kind: Policy
 metadata: { name: residency }
 spec:
   cedar: |
+    // List each data class that you use. Otherwise a misspelt class would escape the next two statements.
+    @id("known-data-classes")
+    forbid (principal, action in [Action::"route", Action::"invoke", Action::"infer"], resource)
+    when { context has data_class }
+    unless { context has data_class && ["eu-personal"].contains(context.data_class) };
+
     @id("eu-data-stays-with-eu-agents")
     forbid (principal, action in [Action::"route", Action::"invoke"], resource)
     when { context has data_class && context.data_class == "eu-personal" }

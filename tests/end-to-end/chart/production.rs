@@ -1,8 +1,10 @@
 //! The values of `spinkube/production`, and what the chart does for nodes that are drained.
 
+use kgents_tests::{Agent, Mesh};
 use serde_json::{Value, json};
 
 use super::{Helm, config, objects, spec};
+use crate::governance::setup;
 
 fn render(helm: &Helm, cluster: &str) -> Vec<Value> {
     let own = format!("spinkube/production/{cluster}.yaml");
@@ -10,6 +12,33 @@ fn render(helm: &Helm, cluster: &str) -> Vec<Value> {
     let text = helm.template(&files).unwrap();
     assert!(!text.contains("# WARNING"), "{text}");
     objects(&text)
+}
+
+#[test]
+fn the_residency_policy_refuses_eu_data_and_a_misspelt_class_outside_the_eu() {
+    let rules = objects(include_str!("../../../spinkube/production/rules.yaml"));
+    let residency = rules
+        .iter()
+        .find(|object| object["metadata"]["name"] == "residency");
+    let cedar = residency.unwrap()["spec"]["cedar"].as_str().unwrap();
+    let files = [("policies/residency.cedar", cedar)];
+    let agent = Agent::start();
+    for (region, allowed) in [
+        ("us-east", [true, false, false]),
+        ("eu-frankfurt", [true, true, false]),
+    ] {
+        let mesh = Mesh::with(setup(&format!("region: {region}"), &files));
+        mesh.add(&agent);
+        let answered = [None, Some("eu-personal"), Some("eu-persnal")].map(|class| {
+            let client = match class {
+                Some(class) => mesh.client().with("x-kgents-data-class", class),
+                None => mesh.client(),
+            };
+            let answer = client.say("/agents/parrot", "hello");
+            answer.json().get("result").is_some()
+        });
+        assert_eq!(answered, allowed, "{region}");
+    }
 }
 
 #[test]
