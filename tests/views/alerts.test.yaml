@@ -110,6 +110,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="KgentsDown"}', value: 1 }
           - { labels: '{alertname="KgentsSpansDropped"}', value: 1 }
+  - name: a replica that drains beside another does not fire, unless it stays down
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kgents",namespace="mesh",instance="leader"}', values: 1x10 }
+      - { series: 'up{job="kgents",namespace="mesh",instance="former"}', values: 1 0x9 }
+      - { series: 'up{job="kgents",namespace="other",instance="alone"}', values: 1 0x9 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="KgentsDown",alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{ labels: '{instance="alone"}', value: 1 }]
+      - expr: count by (instance) (ALERTS{alertname="KgentsDown",alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{instance="alone"}', value: 1 }, { labels: '{instance="former"}', value: 1 }]
   - name: a failover fires for two minutes, and a planned handover does not
     interval: 1m
     input_series:

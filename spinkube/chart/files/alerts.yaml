@@ -337,13 +337,18 @@ groups:
             Add it to the provider's `prices` or `features` in mesh.yaml, and restart.
           command: kgents status
       - alert: KgentsDown
-        expr: up{job="kgents"} == 0 or absent(up{job="kgents"})
+        expr: >-
+          up{job="kgents"} == 0 unless (max_over_time(up{job="kgents"}[3m]) == 1
+          and ignoring (instance, pod) max without (instance, pod) (up{job="kgents"}) == 1)
+          or absent(up{job="kgents"})
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The nucleus cannot be scraped{{ with $labels.instance }}: {{ . }}{{ end }}"
           description: >-
             Prometheus cannot scrape a replica of the mesh's server process, or has no target in the job `kgents`.
+            While another replica answers, the alert waits three more minutes, because a leader that has handed over
+            finishes its calls without an admin port.
           action: >-
             Check that the replica is running, and read its log. In Kubernetes, also check that the Helm value
             `networkPolicy.monitoring` admits Prometheus.
