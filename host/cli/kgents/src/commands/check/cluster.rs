@@ -7,6 +7,7 @@ use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::Value;
 
+use super::object_fields::{condition, text};
 use super::pods::Pods;
 use super::{Finding, problems};
 use crate::clock;
@@ -183,25 +184,6 @@ fn or_unknown(subject: &'static str, found: Result<Vec<Finding>, Error>) -> Vec<
             _ => Finding::fail(subject, error.message, "check the API server"),
         }]
     })
-}
-
-pub(super) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value
-        .pointer(pointer)
-        .and_then(Value::as_str)
-        .unwrap_or_default()
-}
-
-pub(super) fn condition<'a>(object: &'a DynamicObject, kind: &str) -> &'a Value {
-    let all = object
-        .data
-        .pointer("/status/conditions")
-        .and_then(Value::as_array);
-    let found = all
-        .into_iter()
-        .flatten()
-        .find(|one| text(one, "/type") == kind);
-    found.unwrap_or(&Value::Null)
 }
 
 /// How long ago an RFC 3339 time was.

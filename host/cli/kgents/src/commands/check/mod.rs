@@ -8,6 +8,7 @@ mod deciders;
 mod encoder;
 mod files;
 mod learning;
+mod object_fields;
 mod pods;
 pub mod policies;
 mod problems;

@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 use kube::api::DynamicObject;
 
 use super::Finding;
-use super::cluster::{condition, text};
+use super::object_fields::{condition, text};
 
 /// The pods of one component, such as the nucleus, and the Events of their namespace.
 pub(super) struct Pods<'a> {
