@@ -20,6 +20,11 @@ fn fixture(name: &str) -> PathBuf {
     root().join("tests/third-party/login").join(name)
 }
 
+/// A file that the guide uses too.
+fn example(name: &str) -> PathBuf {
+    root().join("docs/guides/team-login").join(name)
+}
+
 fn python() -> PathBuf {
     kgents_tests::python::python(&fixture("requirements.txt")).unwrap()
 }
@@ -54,7 +59,7 @@ fn the_login_guide_goes_from_an_empty_mesh_to_two_connected_users() {
     Keycloak::install(keycloak.path());
     symlink(binary(), home.path().join("bin/kgents")).unwrap();
     let prelude = format!(
-        "CHECKOUT={:?} KEYCLOAK={:?} PATH={:?}:$PATH",
+        "SHARE={:?} KEYCLOAK={:?} PATH={:?}:$PATH",
         root(),
         keycloak.path(),
         python().parent().unwrap()
@@ -119,13 +124,16 @@ fn two_users_stay_themselves(is_oidc_provider: bool) {
             .unwrap_or_else(|output| panic!("{output}"))
     };
     let keycloak = Keycloak::start(
-        &["login/acme-realm.json", "login/tickets-realm.json"],
+        &[
+            "../../docs/guides/team-login/acme-realm.json",
+            "../../docs/guides/team-login/tickets-realm.json",
+        ],
         &[("TOKEN_SECONDS", "20")],
     );
     let address = free_address();
     let mut server = Command::new(python());
     server
-        .arg(fixture("tickets.py"))
+        .arg(example("tickets.py"))
         .args([&address, &keycloak.url]);
     let _server = Killed::start(&mut server, &home.path().join("tickets.log"));
     until("the MCP server", || TcpStream::connect(&address).ok());
