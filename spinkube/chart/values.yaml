@@ -1,9 +1,9 @@
 # A cluster has one mesh, so object names do not depend on the release name.
 
 image:
-  # The repository of the kgents images. The default is the name that `cargo xtask image` gives
-  # them; it is not a registry, so load those images into the nodes. Or run `cargo xtask image
-  # --push REGISTRY`, and set this to REGISTRY/kgents.
+  # The repository of the kgents images. In a release, the default is the published images. For a
+  # mirror or your own build, set this to REGISTRY/kgents. In a checkout, the default is no
+  # registry, but the name that `cargo xtask image` gives the images.
   repository: kgents.invalid/kgents
   # The tag of the images. Default: the chart's appVersion.
   tag: ""
