@@ -14,7 +14,7 @@ spec:
     - name: restore
       # Use the server's image, which this command prints:
       # kubectl -n kgents get statefulset kgents -o jsonpath='{.spec.template.spec.containers[0].image}'
-      image: kgents.invalid/kgents
+      image: kgents.invalid/kgents:0.1.0
       # The image has no shell, so an empty mesh in a temporary folder keeps the pod running.
       args: [up, --data, /tmp/idle]
       securityContext:

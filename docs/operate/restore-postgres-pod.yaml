@@ -14,7 +14,7 @@ spec:
     - name: restore
       # Use the server's image, which this command prints:
       # kubectl -n kgents get deployment kgents -o jsonpath='{.spec.template.spec.containers[0].image}'
-      image: kgents.invalid/kgents
+      image: kgents.invalid/kgents:0.1.0
       # The image has no shell, so a sample agent on the loopback address keeps the pod running.
       args: [demo, --agent, --listen, "127.0.0.1:8080"]
       env:
