@@ -4,35 +4,57 @@ on:
   push:
     branches: [main]
   pull_request:
-  # The release workflow runs the tests first.
+  # A release needs them.
   workflow_call:
 
 permissions:
   contents: read
 
 concurrency:
-  group: test-${{ github.ref }}
+  # In a release, `github.workflow` is the caller's name, so a push cannot cancel its tests.
+  group: test-${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   test:
+    # A release runs the same two commands through suites.yml, without a cache.
+    if: github.workflow != 'release'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, .ci/run long, cargo xtask test --bare]
+        suite: ["", long]
+    # See suites.yml.
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init --ulimit nofile=65536
+      volumes: [/tmp, "/usr:/host/usr"]
+    env:
+      SUITE: ${{ matrix.suite }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - name: Install the toolchain of rust-toolchain.toml
-        run: rustup toolchain install --no-self-update
-      - uses: Swatinem/rust-cache@v2
+      - uses: ./.github/actions/debian
+      - run: .ci/install-spin-and-spire
+      - uses: Swatinem/rust-cache@d1527c8f67ef9af357290475d4af4b0fab8f12e0 # v2.9.3
         with:
-          key: ${{ matrix.command }}
           cache-directories: ~/.cache/kgents-ci
-          save-if: ${{ github.ref == 'refs/heads/main' }}
-      - run: ${{ matrix.command }}
+          cache-targets: false
+          cache-bin: false
+          save-if: ${{ github.ref == 'refs/heads/main' && matrix.suite == '' }}
+      - run: .ci/run --no-skips ${SUITE:+"$SUITE"}
       - name: Keep only third-party builds in the cache
         run: .ci/with-cache true
+
+  # An ordinary user on a new machine, where tests skip what is not installed.
+  bare:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: .ci/prepare-runner
+      - run: cargo xtask test --bare
