@@ -55,6 +55,7 @@ mod models;
 mod names;
 mod openapi;
 mod outside_services;
+mod platform;
 mod programs;
 mod quick_start;
 mod reference;

@@ -27,7 +27,10 @@ const TICK: Duration = Duration::from_millis(10);
 const INSTANCES_MAX: u32 = 1000;
 
 /// Limit on idle instances across all components. It is low because each keeps its memory.
-pub(crate) const IDLE_INSTANCES_MAX: u32 = 256;
+const IDLE_INSTANCES_MAX: u32 = 256;
+
+/// The limit on running instances is not lowered below this to fit the address space.
+const INSTANCES_MIN: u32 = 8;
 
 /// Limit on the linear memories of a composed component, as in Spin. Each dependency adds one.
 const MEMORIES_PER_COMPONENT_MAX: u32 = 32;
@@ -84,11 +87,14 @@ pub struct Engine {
 
 impl Engine {
     /// Creates the engine and starts its epoch ticker. Fails if the machine lacks the address space
-    /// or the cache folder is unusable.
+    /// for a few instances, or the cache folder is unusable.
     pub fn new(settings: &EngineSettings) -> Result<Self, RunError> {
-        let instances = settings.instances_max.max(1);
-        let wasmtime = wasmtime::Engine::new(&config(instances)).map_err(|error| {
-            let detail = format!("{error:#}; lower `instances_max` to use less address space");
+        let wanted = Slots {
+            running: settings.instances_max.max(1),
+            idle: IDLE_INSTANCES_MAX,
+        };
+        let (wasmtime, slots) = within_address_space(wanted).map_err(|error| {
+            let detail = format!("{error:#}; raise the limit on address space, `ulimit -v`");
             RunError::Engine { detail }
         })?;
         let cache = settings.cache.as_deref().map(|folder| {
@@ -110,9 +116,9 @@ impl Engine {
             compatibility: fingerprint(&wasmtime).into(),
             wasmtime,
             cache: cache.map(Arc::new),
-            instance_permits: semaphore(instances),
-            idle: semaphore(IDLE_INSTANCES_MAX),
-            instances,
+            instance_permits: semaphore(slots.running),
+            idle: semaphore(slots.idle),
+            instances: slots.running,
         })
     }
 
@@ -169,8 +175,36 @@ fn precompile(wasm: &[u8]) -> wasmtime::Result<Vec<u8>> {
         .build_scoped(ThreadBuilder::run, compile)?
 }
 
-fn config(instances: u32) -> Config {
-    let slots = instances.saturating_add(IDLE_INSTANCES_MAX);
+/// The numbers of instances that the memory pool holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Slots {
+    running: u32,
+    idle: u32,
+}
+
+/// Builds the engine, with fewer slots if the process may not reserve their address space. The
+/// default takes 10 TiB, and some ARM kernels give a process 512 GiB. Each attempt asks for an eighth.
+fn within_address_space(wanted: Slots) -> wasmtime::Result<(wasmtime::Engine, Slots)> {
+    let mut slots = wanted;
+    let engine = loop {
+        match wasmtime::Engine::new(&config(slots.running.saturating_add(slots.idle))) {
+            Err(_) if slots.running / 8 >= INSTANCES_MIN => {
+                slots.running /= 8;
+                slots.idle /= 8;
+            }
+            built => break built?,
+        }
+    };
+    if slots != wanted {
+        tracing::warn!(
+            instances_max = slots.running,
+            "the address space is limited, so fewer requests can run at once; raise `ulimit -v`"
+        );
+    }
+    Ok((engine, slots))
+}
+
+fn config(slots: u32) -> Config {
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(slots)
         .total_core_instances(slots.saturating_mul(16))

@@ -22,8 +22,8 @@ macro_rules! embedded {
     };
 }
 
-/// The components that serve a reflex over HTTP.
-pub const HTTP_ADAPTERS: HttpAdapters = HttpAdapters {
+/// The components that serve a reflex over HTTP. A static, so that the binary holds them once.
+pub static HTTP_ADAPTERS: HttpAdapters = HttpAdapters {
     react: include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/reflex-adapter.wasm")),
     inspect: include_bytes!(concat!(
         env!("KGENTS_COMPONENTS"),
