@@ -1,7 +1,5 @@
 # Helm values that both clusters share. See docs/operate/production.md.
-# Replace the registry, the ingress controller's class and namespace, and the namespace of Prometheus.
-image:
-  repository: registry.example.com/team/kgents
+# Replace the ingress controller's class and namespace, and the namespace of Prometheus.
 
 nucleus:
   replicas: 2
@@ -23,9 +21,6 @@ budget:
 
 spinkube:
   serve: true
-  registry: registry.example.com/team/reflexes
-  # Only for a registry with a private CA. Otherwise remove this line, and create no such Secret.
-  caCertSecret: registry-ca
 
 ingress:
   enabled: true

@@ -102,6 +102,10 @@ class Cluster:
 
     async def helm(self, *flags: str) -> None:
         values = ["-f", PRODUCTION / "values.yaml", "-f", PRODUCTION / f"{self.name}.yaml"]
+        # The scenario's registry stands in for the published one.
+        values += ["--set", "image.repository=registry.example.com/team/kgents"]
+        values += ["--set", "spinkube.registry=registry.example.com/team/reflexes"]
+        values += ["--set", "spinkube.caCertSecret=registry-ca"]
         upgrade = f"helm --kube-context {self.name} upgrade --install kgents -n kgents --wait --timeout 10m"
         await run(*upgrade.split(), ROOT / "spinkube/chart", *values, *flags)
 
