@@ -1,4 +1,5 @@
 # A pod that calls an agent through the mesh, as its ServiceAccount.
+# With `spinkube.serve`, change the server to http://kgents-gateway.kgents.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -2,7 +2,7 @@
 # Runs a command on a one-node Kubernetes cluster with real pods, without Docker:
 #   node.sh install                   installs its tools with apt-get and micromamba; nothing else does
 #   node.sh check                     only checks that this machine can run it
-#   node.sh IMAGE_ARCHIVE COMMAND...
+#   node.sh IMAGE_ARCHIVE COMMAND...  with /dev/null for the archive, the node starts without images
 # The cluster lives in network, mount and PID namespaces of its own and ends with the command.
 # It writes to no cgroup, so resource limits are not enforced; nor are NetworkPolicies.
 # production/run.sh uses its functions for clusters of several nodes.
@@ -55,8 +55,19 @@ install_tools() {
   fi
   [ ! -e "$TOOLS/installed" ] || return 0
   rm -rf "$TOOLS" && mkdir -p "$TOOLS/packages"
-  micromamba create -q -y -p "$TOOLS/conda" -c conda-forge \
-    kubernetes-{server,client,node}=$KUBERNETES kubernetes-helm coredns >/dev/null
+  if [ "$(uname -m)" = aarch64 ]; then
+    micromamba create -q -y -p "$TOOLS/conda" -c conda-forge kubernetes-helm coredns >/dev/null
+    # conda-forge has Kubernetes for ARM only from 1.36.
+    for program in kubectl kubelet kube-{apiserver,controller-manager,proxy,scheduler}; do
+      local url=https://dl.k8s.io/release/v$KUBERNETES/bin/linux/arm64/$program file=$TOOLS/conda/bin/$program
+      curl -fsSL --retry 5 -o "$file" "$url"
+      echo "$(curl -fsSL --retry 5 "$url.sha256")  $file" | sha256sum --check --strict --quiet
+      chmod +x "$file"
+    done
+  else
+    micromamba create -q -y -p "$TOOLS/conda" -c conda-forge \
+      kubernetes-{server,client,node}=$KUBERNETES kubernetes-helm coredns >/dev/null
+  fi
   apt-get update -q >/dev/null
   # Unpacked, not installed: their packages would start services.
   (cd "$TOOLS/packages" && apt-get download -qq busybox-static containerd containernetworking-plugins crun etcd-server 2>/dev/null)
@@ -145,10 +156,11 @@ cni.conf_dir = "$PWD/cni"
 containerd.runtimes.runc.runtime_type = "io.containerd.runc.v2"
 containerd.runtimes.runc.options.BinaryName = "$PWD/crun-without-cgroups"
 EOF
-  daemon containerd --config containerd.toml --root "$PWD/containerd"
+  # It trusts the cluster's CA, for a registry on the node.
+  SSL_CERT_FILE=$PWD/ca.crt daemon containerd --config containerd.toml --root "$PWD/containerd"
   await 60 ctr version
   import_pause_image
-  ctr -n k8s.io images import "$1" >/dev/null
+  [ "$1" = /dev/null ] || ctr -n k8s.io images import "$1" >/dev/null
   # Resizing pods in place makes a kubelet without cgroups panic.
   cat >kubelet.json <<EOF
 {"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",

@@ -92,3 +92,42 @@ fn the_long_suites_run_each_night_and_before_a_release_publishes() {
         );
     }
 }
+
+#[test]
+fn a_release_publishes_only_for_a_tag_and_after_its_rehearsal() {
+    let release = workflow("release.yml");
+    assert_eq!(release["on"]["push"], json!({"tags": ["v*"]}));
+    let jobs = &release["jobs"];
+    assert!(needs(jobs, "publish", "rehearse"));
+    let steps = jobs["publish"]["steps"].as_array().unwrap();
+    let publishes = |step: &&Value| {
+        let text = step.to_string();
+        text.contains("github.token") || text.contains("actions/attest")
+    };
+    let publishing: Vec<&Value> = steps.iter().filter(publishes).collect();
+    assert!(!publishing.is_empty());
+    for step in publishing {
+        let condition = step["if"].as_str().unwrap_or_default();
+        assert!(
+            condition.starts_with("github.event_name == 'push'"),
+            "{step}"
+        );
+        assert!(!condition.contains("||"), "{step}");
+    }
+}
+
+#[test]
+fn every_action_of_another_project_is_pinned_by_commit() {
+    let workflows = fs::read_dir(root().join(".github/workflows")).unwrap();
+    let files = workflows.map(|entry| entry.unwrap().path());
+    for file in files.chain([root().join(".github/actions/debian/action.yml")]) {
+        let text = fs::read_to_string(&file).unwrap();
+        let actions = text.split("uses: ").skip(1);
+        for action in actions.filter(|action| !action.starts_with("./")) {
+            let action = action.split_whitespace().next().unwrap();
+            let (_, commit) = action.split_once('@').unwrap();
+            let is_commit = commit.len() == 40 && commit.chars().all(|c| c.is_ascii_hexdigit());
+            assert!(is_commit, "{}: {action}", file.display());
+        }
+    }
+}

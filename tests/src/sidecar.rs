@@ -86,7 +86,7 @@ impl Sidecar {
         let log = self.folder.path().join("log");
         let (kgents, deciders) = match &self.release {
             Some(kgents) => (kgents.clone(), kgents.with_file_name("components")),
-            None => (binary(), components()),
+            None => (binary(), deciders()),
         };
         let mut command = Command::new(kgents.with_file_name("kgents-sidecar"));
         command
@@ -207,4 +207,9 @@ impl Drop for Sidecar {
             eprintln!("the log of a sidecar:\n{}", self.log());
         }
     }
+}
+
+/// The folder with the sidecar's precompiled deciders: `KGENTS_TEST_DECIDERS`, else the built components.
+fn deciders() -> PathBuf {
+    std::env::var_os("KGENTS_TEST_DECIDERS").map_or_else(components, PathBuf::from)
 }

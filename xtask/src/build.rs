@@ -17,7 +17,7 @@ use crate::prerequisites::{self, DECIDER_TARGET, SPIN_TARGET};
 use crate::workspace::{Profile, Workspace, headline, read, step, write};
 
 /// The five deciders: names of their folders, worlds and components.
-const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
+pub const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
 /// The gateway: package, and file under `target/components`.
 const GATEWAY: (&str, &str) = ("kgents-gateway", "suite/gateway.wasm");
 /// The deciders' HTTP adapters, which are example targets of `kgents-decide`.

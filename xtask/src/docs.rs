@@ -91,7 +91,7 @@ fn site_path(path: &str) -> String {
 }
 
 /// The path, from the repository's root, of the file that a page's relative link leads to.
-fn resolve(page: &str, link: &str) -> String {
+pub fn resolve(page: &str, link: &str) -> String {
     let mut parts: Vec<&str> = page.split('/').collect();
     parts.pop();
     for part in link.split('/') {
@@ -104,7 +104,7 @@ fn resolve(page: &str, link: &str) -> String {
 }
 
 /// Replaces the path of each relative link and image outside code blocks. Anchors stay.
-fn map_links(page: &str, mut replace: impl FnMut(&str) -> String) -> String {
+pub fn map_links(page: &str, mut replace: impl FnMut(&str) -> String) -> String {
     let mut result = String::new();
     let mut is_code = false;
     for line in page.split_inclusive('\n') {

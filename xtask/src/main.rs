@@ -5,12 +5,14 @@
 //! [`pgo`]), then one module per command. [`nextest`] runs tests, and [`test_report`] counts
 //! their results.
 
+mod arm;
 mod bare;
 mod bench;
 mod build;
 mod check;
 mod cluster;
 mod conformance;
+mod dependencies;
 mod disk;
 mod dist;
 mod docs;
@@ -18,12 +20,14 @@ mod fuzz;
 mod image;
 mod install;
 mod launch;
+mod licenses;
 mod model;
 mod nextest;
 mod pgo;
 mod postgres;
 mod prerequisites;
 mod previous;
+mod release;
 mod skips;
 mod test;
 mod test_report;
@@ -98,7 +102,8 @@ enum Command {
         /// suites, each of which also runs alone: `long` (chaos, random and large runs), `replicas`
         /// (with PostgreSQL), `spin` (through the Spin suite), `third-party` (llama.cpp, SeaweedFS, Keycloak, the OpenTelemetry
         /// Collector and the conformance suites) and `cluster` (Kubernetes).
-        /// `package` tests what `dist` and `image` have built.
+        /// `package` tests what `dist` and `image` have built. `arm` builds for 64-bit ARM, and
+        /// runs a few tests under QEMU.
         filter: Option<String>,
         /// After `cluster`: run only these scenarios. `production` runs only when it is named alone.
         scenarios: Vec<String>,
@@ -141,6 +146,12 @@ enum Command {
         after_help = "Examples:\n  cargo xtask image\n  cargo xtask image --push registry.example/team"
     )]
     Image(image::Arguments),
+    /// Publish what `dist` and `image` have built, or rehearse that with a local registry and cluster.
+    #[command(
+        subcommand,
+        after_help = "Example:\n  cargo xtask dist && cargo xtask image && cargo xtask release rehearse"
+    )]
+    Release(release::Step),
     /// Build the manual as a site in `target/docs/book`; installs mdBook into `target` if needed.
     Docs,
     /// Regenerate the chart's CRDs and the kustomize bases; needs `helm`.
@@ -199,7 +210,7 @@ impl Command {
     fn disk_gb(&self) -> u64 {
         match self {
             Self::Dist(arguments) if !arguments.builds() => 0,
-            Self::Docs | Self::Previous { .. } => 0,
+            Self::Docs | Self::Previous { .. } | Self::Release(_) => 0,
             Self::Test { .. } | Self::Check { .. } | Self::Fuzz(_) => disk::TESTS_GB,
             _ => disk::BINARY_GB,
         }
@@ -241,6 +252,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Check { base } => check::run(&workspace, base.as_deref()),
         Command::Dist(arguments) => dist::run(&workspace, &arguments).map(success),
         Command::Image(arguments) => image::run(&workspace, &arguments).map(success),
+        Command::Release(step) => release::run(&workspace, &step).map(success),
         Command::Docs => docs::run(&workspace).map(success),
         Command::Manifests => cluster::manifests(&workspace).map(success),
         Command::Test { bare: true, .. } if !bare::is_active() => bare::rerun(),

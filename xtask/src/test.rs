@@ -12,7 +12,7 @@ use crate::nextest::Nextest;
 use crate::skips::Skips;
 use crate::test_report::TestReport;
 use crate::workspace::{Failed, Profile, Workspace, headline, output, step};
-use crate::{cluster, dist, image, model, postgres, previous};
+use crate::{arm, cluster, dist, image, model, postgres, previous};
 
 /// Packages to select along with any other, so that dependencies get the features of the whole
 /// workspace (see the dev-dependencies of xtask). Cargo can select unit tests only by package, and
@@ -29,10 +29,12 @@ const TEST_STATE: &str = "KGENTS_TEST_STATE";
 const TEST_SUITE: &str = "KGENTS_TEST_SUITE";
 /// Environment variable that names a Debian package, from which the Spin guide runs.
 const TEST_PACKAGE: &str = "KGENTS_TEST_DEB";
-/// Environment variable that names a tarball, from which the README's tour runs.
-const TEST_TARBALL: &str = "KGENTS_TEST_TARBALL";
+/// Environment variable that names an unpacked tarball, from which the manual's pages run.
+const TEST_UNPACKED: &str = "KGENTS_TEST_UNPACKED";
 /// Environment variable that names the `kgents` under test. Its `kgents-sidecar` lies beside it.
 pub const TEST_BINARY: &str = "KGENTS_TEST_BINARY";
+/// Environment variable that names the folder with the precompiled deciders of that sidecar.
+pub const TEST_DECIDERS: &str = "KGENTS_TEST_DECIDERS";
 /// Environment variable that names the `kgents` from which the upgrade tests start.
 const PREVIOUS: &str = "KGENTS_PREVIOUS";
 /// The tests that cannot run through the suite, each with the reason.
@@ -68,6 +70,8 @@ pub enum Suite {
     Production,
     /// The default end-to-end tests against the built tarball, and the first scenario with the built images.
     Package,
+    /// A few end-to-end tests with binaries for 64-bit ARM, under QEMU.
+    Arm,
 }
 
 /// The suites that the command line selects.
@@ -76,8 +80,8 @@ pub enum Suite {
 /// When scenarios follow another word than `cluster`.
 pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suite>> {
     use Suite::{
-        Cluster, ClusterSmoke, Default, Long, Named, OnPostgres, Package, Production, Replicas,
-        Spin, SpinShort, ThirdParty,
+        Arm, Cluster, ClusterSmoke, Default, Long, Named, OnPostgres, Package, Production,
+        Replicas, Spin, SpinShort, ThirdParty,
     };
     Ok(match filter.as_deref() {
         Some("cluster") if scenarios.iter().any(|name| name == "production") => {
@@ -106,6 +110,7 @@ pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suit
         Some("spin") => vec![Spin],
         Some("third-party") => vec![ThirdParty],
         Some("package") => vec![Package],
+        Some("arm") => vec![Arm],
         Some(name) => vec![Named(name.to_owned())],
     })
 }
@@ -123,6 +128,9 @@ pub fn run(
     if suites.contains(&Suite::Package) {
         // Fails before the long build if there is nothing to test.
         shipped(workspace)?;
+    }
+    if suites.contains(&Suite::Arm) {
+        arm::check_prerequisites()?;
     }
     let run_all = || {
         // It uses nothing of the unoptimised build.
@@ -162,6 +170,7 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
         Suite::SpinShort => ("spin-short", &[]),
         Suite::ThirdParty => ("third-party", &["--run-ignored=only"]),
         Suite::Package => return run_package(workspace),
+        Suite::Arm => return arm::run(workspace),
         Suite::Production => return cluster::production(workspace),
         Suite::ClusterSmoke => return cluster::run(workspace, &["smoke".to_owned()], false, None),
         Suite::Cluster(scenarios) => {
@@ -240,23 +249,27 @@ fn shipped(workspace: &Workspace) -> Result<(PathBuf, PathBuf)> {
 
 fn run_package(workspace: &Workspace) -> Result<TestReport> {
     let (tarball, images) = shipped(workspace)?;
-    // Only the programs are unpacked. With the package's sentence encoder beside it, no mesh could run without one.
+    // The manual runs from the whole package, outside the checkout.
+    let unpacked = tempfile::tempdir()?;
+    let mut tar = Command::new("tar");
+    tar.current_dir(&unpacked).arg("--strip-components=1");
+    output(tar.arg("-xf").arg(tarball))?;
+    // The other tests get only the programs and deciders. With the package's sentence encoder beside it, no
+    // mesh could run without one.
     let folder = workspace.target.join("package-under-test/bin");
     std::fs::create_dir_all(&folder)?;
     let sidecar_layer = images.with_file_name("layers/sidecar.tar");
-    for (archive, member) in [
-        (&tarball, "*/bin/kgents"),
-        (&sidecar_layer, "*/bin/kgents-sidecar"),
-    ] {
-        let mut tar = Command::new("tar");
-        tar.current_dir(&folder).arg("-xf").arg(archive);
-        output(tar.args(["--transform=s|.*/||", "--wildcards", member]))?;
-    }
-    let kgents = folder.join("kgents");
+    let mut tar = Command::new("tar");
+    tar.current_dir(&folder).arg("-xf").arg(sidecar_layer);
+    tar.args(["--transform=s|.*/||", "--wildcards"]);
+    output(tar.args(["*/bin/kgents-sidecar", "*/deciders/*.*"]))?;
+    let kgents = dist::unpack_binary(workspace, &folder)?;
     let nextest = Nextest::install(workspace)?;
     let mut command = nextest.command("default");
     command.args(["--workspace", "--test", "end-to-end"]);
-    command.env(TEST_BINARY, &kgents).env(TEST_TARBALL, tarball);
+    command.env(TEST_BINARY, &kgents);
+    command.env(TEST_UNPACKED, unpacked.path());
+    command.env(TEST_DECIDERS, &folder);
     let mut report = nextest.run("default", command)?;
     let smoke = cluster::run(
         workspace,

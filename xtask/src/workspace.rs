@@ -1,14 +1,19 @@
 //! Paths of the checkout, and helpers that run commands and access files.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+
+/// The version of every crate, package, image and chart.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The packages of the binary, the sidecar and the two build tools.
 const OPTIMISED_PACKAGES: [&str; 4] = [
@@ -39,6 +44,8 @@ pub struct Workspace {
     pub uses_pgo: bool,
     /// Whether native code is built with `.ci/cargo.toml`, which lints each crate as it compiles.
     pub lints_in_build: bool,
+    /// The target of native builds, if it is not this machine.
+    pub cross_target: Option<&'static str>,
 }
 
 /// A Cargo profile for native code.
@@ -101,6 +108,7 @@ impl Workspace {
             profile,
             uses_pgo: false,
             lints_in_build: false,
+            cross_target: None,
         })
     }
 
@@ -109,6 +117,16 @@ impl Workspace {
         Self {
             profile,
             uses_pgo: false,
+            ..self.clone()
+        }
+    }
+
+    /// The same checkout, for builds for another machine. The components get a folder of their own,
+    /// because they are precompiled to that machine's code.
+    pub fn for_target(&self, target: &'static str) -> Self {
+        Self {
+            components: self.target.join(target).join("components"),
+            cross_target: Some(target),
             ..self.clone()
         }
     }
@@ -152,6 +170,10 @@ impl Workspace {
         if self.profile != Profile::Dev {
             command.args(["--profile", self.profile.folder()]);
         }
+        if let Some(target) = self.cross_target {
+            command.args(["--target", target]);
+            command.env("KGENTS_COMPONENTS", &self.components);
+        }
         command.args(self.native_config());
         command
     }
@@ -193,7 +215,8 @@ impl Workspace {
     /// A binary of the profile.
     pub fn binary(&self, name: &str) -> PathBuf {
         let file = format!("{name}{}", env::consts::EXE_SUFFIX);
-        self.target.join(self.profile.folder()).join(file)
+        let folder = self.target.join(self.cross_target.unwrap_or_default());
+        folder.join(self.profile.folder()).join(file)
     }
 
     /// An example of the profile.
@@ -251,6 +274,34 @@ pub fn headline(title: &str) {
 /// The I/O error, with the path.
 pub fn read(path: &Path) -> Result<Vec<u8>> {
     fs::read(path).with_context(|| format!("cannot read `{}`", path.display()))
+}
+
+/// Reads a text file.
+///
+/// # Errors
+/// The I/O error, with the path.
+pub fn read_text(path: &Path) -> Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))
+}
+
+/// Lists the names in a folder, sorted.
+///
+/// # Errors
+/// The I/O error, with the path.
+pub fn file_names(folder: &Path) -> Result<BTreeSet<String>> {
+    let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().display().to_string());
+    fs::read_dir(folder)
+        .and_then(|entries| entries.map(name).collect())
+        .with_context(|| format!("cannot read `{}`", folder.display()))
+}
+
+/// The SHA-256 of a file, in hexadecimal.
+///
+/// # Errors
+/// When `sha256sum` fails.
+pub fn sha256(file: &Path) -> Result<String> {
+    let line = output(Command::new("sha256sum").arg(file))?;
+    Ok(line.split_whitespace().take(1).collect())
 }
 
 /// Writes a file, and creates its folder.

@@ -4,6 +4,7 @@
 
 mod blocks;
 mod files;
+mod package;
 mod pages;
 mod shell;
 
@@ -17,7 +18,7 @@ use kgents_tests::root;
 pub use pages::{LOGIN_GUIDE, follow};
 
 fn read(page: &str) -> String {
-    fs::read_to_string(root().join(page)).unwrap()
+    fs::read_to_string(package::share().join(page)).unwrap()
 }
 
 /// The hand-written pages directly in a folder, as sorted paths from the repository's root.

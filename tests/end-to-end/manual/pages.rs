@@ -9,12 +9,12 @@ use std::process::Command;
 use kgents_tests::process::{has, run};
 use kgents_tests::{Runtime, binary, example_decider, root, suite};
 
-use super::blocks::{Step, steps};
+use super::blocks::{Mode, Step, blocks, steps};
 use super::shell::Shell;
-use super::{read, written_pages};
+use super::{package, read, written_pages};
 
 const TUTORIAL: &str = "docs/tutorial.md";
-/// The page that needs no checkout, and runs in a shell of its own.
+/// The page that needs only the binary, and runs in a shell of its own.
 const SPIN_GUIDE: &str = "docs/operate/spin.md";
 /// The guide that needs Keycloak and a browser.
 pub const LOGIN_GUIDE: &str = "docs/guides/team-login.md";
@@ -35,21 +35,17 @@ const RUN_ELSEWHERE: [&str; 9] = [
     "docs/testing.md",
     "docs/benchmarks.md",
 ];
-/// The folder that the README puts on the PATH.
-const BUILT: &str = "$PWD/target/debug";
 /// If this variable is set, only the page at that path is run.
 pub const PAGE: &str = "KGENTS_TEST_PAGE";
 /// The variable in which `cargo xtask test spin` names a Debian package of this build.
 const PACKAGE: &str = "KGENTS_TEST_DEB";
-/// The variable in which `cargo xtask test package` names the tarball.
-const TARBALL: &str = "KGENTS_TEST_TARBALL";
 /// Stands in for Spin where that is not installed. It takes the same arguments.
 const SPIN_STAND_IN: &str = r#"spin() { test "$1" = up; shift; exec kgents up -f . "$@"; }"#;
 
-/// Runs the README with this binary, and then the tutorial.
+/// Runs the README in a package with this binary, and then the tutorial.
 fn after_tutorial(home: &Path, program: &Path) -> Shell {
-    let mut shell = Shell::start(home, &root());
-    shell.follow(&read("README.md").replace(BUILT, program.parent().unwrap().to_str().unwrap()));
+    let mut shell = Shell::start(home, &package::unpacked(home, program));
+    shell.follow(&read("README.md"));
     shell.follow(&read(TUTORIAL));
     shell
 }
@@ -122,19 +118,50 @@ fn the_tutorial_runs_with_the_binary_that_the_reader_installed() {
         return;
     }
     let home = tempfile::tempdir().unwrap();
+    let page = read("docs/install.md");
+    let mut lines = page.lines();
+    let install = lines
+        .find(|line| line.starts_with("cargo install "))
+        .unwrap();
+    let (_, folder) = install.split_once("--path ").unwrap();
+    let manifest = fs::read_to_string(root().join(folder).join("Cargo.toml")).unwrap();
+    assert!(manifest.contains("\nname = \"kgents\"\n"), "{install}");
     let mut program = binary();
     if env::var_os("INSTALL_FOR_REAL").is_some() {
-        let page = read("docs/install.md");
-        let install = page.lines().find(|line| line.starts_with("cargo install "));
         let mut bash = Command::new("bash");
-        bash.args(["-c", install.unwrap()]).current_dir(root());
-        bash.env("CHECKOUT", root()).env_remove("KGENTS_COMPONENTS");
+        bash.args(["-c", install]).current_dir(root());
+        bash.env_remove("KGENTS_COMPONENTS");
         run(bash.env("CARGO_INSTALL_ROOT", home.path())).unwrap();
         program = home.path().join("bin/kgents");
     }
     let mut shell = after_tutorial(home.path(), &program);
-    let is_on_path = format!("test $(command -v kgents) = {}", program.display());
-    shell.run(&Step::once(&is_on_path, ""));
+    shell.run(&Step::once(
+        r#"test "$(command -v kgents)" -ef "$SHARE/../../bin/kgents""#,
+        "",
+    ));
+}
+
+#[test]
+fn the_readme_shows_what_why_says_of_the_demos_failed_chain() {
+    if !has("bash") {
+        return;
+    }
+    let home = tempfile::tempdir().unwrap();
+    let bin = package::unpacked(home.path(), &binary()).join("bin");
+    let mut shell = Shell::start(home.path(), home.path());
+    shell.send(&format!("PATH='{}':$PATH", bin.display()));
+    let start_again = r#"
+        TMPDIR=~ kgents demo --keep >demo.txt 2>&1
+        event=$(grep 'payments/refund  *denied' demo.txt | grep -o 'evt-[0-9a-f-]*')
+        cd kgents-demo-*
+        kgents up mesh --data data --listen 127.0.0.1:0 --admin 127.0.0.1:0 2>mesh.log &"#;
+    shell.run(&Step::once(start_again, "kgents … listens on …"));
+    let readme = read("README.md");
+    let (_, shown) = blocks(&readme).find(|(kind, _)| *kind == "text").unwrap();
+    shell.run(&Step {
+        mode: Mode::Retry,
+        ..Step::once("kgents why $event --data data", shown)
+    });
 }
 
 #[test]
@@ -143,22 +170,12 @@ fn the_readme_tour_needs_no_rust_and_a_yaml_reflex_says_how_to_get_it() {
         return;
     }
     let home = tempfile::tempdir().unwrap();
-    let bin = home.path().join("bin");
-    if let Some(tarball) = env::var_os(TARBALL) {
-        let mut tar = Command::new("tar");
-        tar.current_dir(&home).arg("--strip-components=1");
-        run(tar.arg("-xzf").arg(tarball)).unwrap();
-    } else {
-        fs::create_dir(&bin).unwrap();
-        symlink(binary(), bin.join("kgents")).unwrap();
-    }
-    let mut shell = Shell::start(home.path(), home.path());
+    fs::create_dir(home.path().join("bin")).unwrap();
+    let mut shell = Shell::start(home.path(), &package::unpacked(home.path(), &binary()));
     shell.send(r#"ln -s "$(command -v mkdir)" ~/bin; PATH=~/bin; unset RUSTUP_HOME"#);
     shell.follow(&read("README.md"));
-    let rule = read("reflexes/mask-secrets.yaml");
-    fs::write(home.path().join("rule.yaml"), rule).unwrap();
     shell.run(&Step::once(
-        "if kgents reflex build ~/rule.yaml; then false; fi",
+        r#"if kgents reflex build "$SHARE/reflexes/mask-secrets.yaml"; then false; fi"#,
         "error: rustc is not on the PATH; install it from https://rustup.rs …",
     ));
 }

@@ -19,14 +19,9 @@ use super::blocks::{Mode, Ports, Step, steps};
 /// The home folder in the output that the pages show.
 const HOME: &str = "/home/you";
 
-/// Stand-ins for the commands that need the network. They only check their arguments.
+/// A stand-in for the command that needs the network. It only checks its arguments.
 const PRELUDE: &str = r#"
 set -e
-cargo() {
-    test "$# $1 $2 $3" = "4 install --locked --path"
-    grep -x 'name = "kgents"' "$4/Cargo.toml"
-    test -f "$4/src/main.rs"
-}
 rustup() {
     test "$# $1 $2" = "3 target add"
     test -d "$(rustc --print target-libdir --target "$3")"

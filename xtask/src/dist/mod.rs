@@ -1,9 +1,13 @@
 //! `dist`: writes the release tarball, the Debian package and their checksums to `target/dist`.
 //!
-//! Both contain the same tree: `bin/kgents`, and the sentence encoder, completions, man pages and
-//! documents under `share/`. It needs GNU `tar` and `sha256sum`, and `dpkg-dev` for the Debian package.
+//! Both contain the same tree: `bin/kgents`, and under `share/` the sentence encoder, completions, man
+//! pages, licences, the manual and its examples. It needs GNU `tar`, `xz` and `sha256sum`, and `dpkg-dev`
+//! for the Debian package.
 
+pub mod debian;
 mod man;
+pub mod share;
+mod verify;
 
 use std::env::consts::{ARCH, OS};
 use std::fs;
@@ -15,12 +19,17 @@ use anyhow::{Context, Result, ensure};
 use flate2::{Compression, write::GzEncoder};
 
 use crate::build::{self, Scope};
-use crate::model;
-use crate::workspace::{Workspace, headline, output, read, source_url, step, succeeds, write};
+use crate::workspace::{VERSION, Workspace, headline, output, read, step, succeeds, write};
+use crate::{image, licenses, model};
 
-const BINARY: &str = "bin/kgents";
-const CHECKSUMS: &str = "SHA256SUMS";
-const DOCUMENTS: [&str; 2] = ["LICENSE", "README.md"];
+/// Where a package has the binary, under its prefix.
+pub const BINARY: &str = "bin/kgents";
+/// The file that lists the checksums of a folder's files.
+pub const CHECKSUMS: &str = "SHA256SUMS";
+/// The end of a tarball's name.
+pub const TARBALL_SUFFIX: &str = ".tar.xz";
+/// Where a package has its licence, under its prefix.
+const LICENSE: &str = "share/doc/kgents/LICENSE";
 /// Each shell, and where it looks for completions under a prefix.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "share/bash-completion/completions/kgents"),
@@ -32,12 +41,15 @@ const COMPLETIONS: [(&str, &str); 3] = [
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Build nothing: check the checksums in `target/dist`, unpack each package into a
-    /// temporary folder, and run its `kgents demo` on a PATH without Rust.
+    /// temporary folder, run its `kgents demo` on a PATH without Rust, and compile a rule.
     #[arg(long)]
     verify: bool,
     /// Package this binary instead of building one.
     #[arg(long, value_name = "PATH", conflicts_with = "verify")]
     binary: Option<PathBuf>,
+    /// The registry from which the packaged chart and examples pull their images.
+    #[arg(long, default_value = image::PLACEHOLDER_REGISTRY, value_parser = image::parse_registry, conflicts_with = "verify")]
+    registry: String,
 }
 
 impl Arguments {
@@ -54,8 +66,12 @@ impl Arguments {
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let dist = workspace.target.join("dist");
     if arguments.verify {
-        return verify(&dist);
+        return verify::run(&dist);
     }
+    ensure!(
+        succeeds(Command::new("xz").arg("--version")),
+        "packages need `xz`; install `xz-utils` or `xz` with your package manager"
+    );
     let binary = match &arguments.binary {
         Some(binary) => binary.clone(),
         None => {
@@ -65,19 +81,32 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     };
     let staging = tempfile::tempdir_in(&workspace.target)
         .with_context(|| format!("cannot write to `{}`", workspace.target.display()))?;
-    let name = package_name();
+    let name = package_name(ARCH, OS);
     let tree = staging.path().join(&name);
-    stage(&workspace.root, &binary, &tree)?;
+    stage(workspace, &binary, &arguments.registry, &tree)?;
 
     remove_packages(&dist).with_context(|| format!("cannot clear `{}`", dist.display()))?;
-    let tarball = format!("{name}.tar.gz");
+    let tarball = format!("{name}{TARBALL_SUFFIX}");
     let mut tar = Command::new("tar");
     tar.current_dir(staging.path());
-    tar.args(["--owner=0", "--group=0", "--numeric-owner", "-czf"]);
+    // The largest dictionary finds the code that generic functions repeat across the binary.
+    tar.arg("--use-compress-program=xz -9");
+    tar.args([
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+        "--sort=name",
+        "-cf",
+    ]);
     step("tarball", tar.arg(dist.join(&tarball)).arg(&name))?;
     let mut files = vec![tarball];
     if succeeds(Command::new("dpkg-shlibdeps").arg("--version")) {
-        files.push(debian_package(staging.path(), &tree, &dist)?);
+        files.push(debian::package(
+            staging.path(),
+            &tree,
+            &dist,
+            debian::SMALLEST,
+        )?);
     } else {
         eprintln!("skipped: Debian package: `dpkg-dev` is not installed");
     }
@@ -89,14 +118,27 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-fn package_name() -> String {
-    format!("kgents-{}-{ARCH}-{OS}", env!("CARGO_PKG_VERSION"))
+/// The name of a platform's tarball without its suffix, which is also the folder inside.
+pub fn package_name(architecture: &str, system: &str) -> String {
+    format!("kgents-{VERSION}-{architecture}-{system}")
 }
 
-/// The path of the tarball.
+/// The path of this machine's tarball.
 pub fn tarball(workspace: &Workspace) -> PathBuf {
-    let file = format!("dist/{}.tar.gz", package_name());
+    let file = format!("dist/{}{TARBALL_SUFFIX}", package_name(ARCH, OS));
     workspace.target.join(file)
+}
+
+/// Unpacks the binary of this machine's tarball into `folder`, and returns its path.
+///
+/// # Errors
+/// When `tar` fails.
+pub fn unpack_binary(workspace: &Workspace, folder: &Path) -> Result<PathBuf> {
+    let mut tar = Command::new("tar");
+    tar.current_dir(folder).arg("-xf").arg(tarball(workspace));
+    let member = format!("{}/{BINARY}", package_name(ARCH, OS));
+    output(tar.args(["--strip-components=2", &member]))?;
+    Ok(folder.join("kgents"))
 }
 
 /// Writes a Debian package of the binary under test into `folder`, and returns its path.
@@ -105,8 +147,9 @@ pub fn tarball(workspace: &Workspace) -> PathBuf {
 /// The first step that failed.
 pub fn test_package(workspace: &Workspace, folder: &Path) -> Result<PathBuf> {
     let tree = folder.join("tree");
-    stage(&workspace.root, &workspace.binary("kgents"), &tree)?;
-    Ok(folder.join(debian_package(folder, &tree, folder)?))
+    let binary = workspace.binary("kgents");
+    stage(workspace, &binary, image::PLACEHOLDER_REGISTRY, &tree)?;
+    Ok(folder.join(debian::package(folder, &tree, folder, debian::FASTEST)?))
 }
 
 /// Removes earlier packages, and leaves the rest: Cargo's `dist` profile builds in the same folder.
@@ -116,7 +159,7 @@ fn remove_packages(dist: &Path) -> std::io::Result<()> {
         let path = entry?.path();
         if path
             .extension()
-            .is_some_and(|end| end == "gz" || end == "deb")
+            .is_some_and(|end| end == "xz" || end == "deb")
         {
             fs::remove_file(path)?;
         }
@@ -125,7 +168,8 @@ fn remove_packages(dist: &Path) -> std::io::Result<()> {
 }
 
 /// Lays out everything that is shipped under `tree`.
-fn stage(checkout: &Path, binary: &Path, tree: &Path) -> Result<()> {
+fn stage(workspace: &Workspace, binary: &Path, registry: &str, tree: &Path) -> Result<()> {
+    let checkout = &workspace.root;
     headline("completions and man pages");
     let kgents = tree.join(BINARY);
     write(&kgents, &read(binary)?)?;
@@ -141,10 +185,11 @@ fn stage(checkout: &Path, binary: &Path, tree: &Path) -> Result<()> {
         let path = tree.join(format!("share/man/man1/{name}.1.gz"));
         write(&path, &gzip.finish()?)?;
     }
-    for name in DOCUMENTS {
-        let path = tree.join("share/doc/kgents").join(name);
-        write(&path, &read(&checkout.join(name))?)?;
-    }
+    headline("manual and licences");
+    share::stage(checkout, registry, &tree.join(share::PACKAGED))?;
+    write(&tree.join(LICENSE), &read(&checkout.join("LICENSE"))?)?;
+    let licenses = licenses::for_this_machine(workspace)?;
+    write(&tree.join(licenses::PACKAGED), licenses.as_bytes())?;
     let encoder = model::install(Command::new(&kgents))?;
     write(&tree.join(model::PACKAGED), &read(&encoder)?)?;
     let notice = read(&checkout.join(model::NOTICE))?;
@@ -155,105 +200,4 @@ fn stage(checkout: &Path, binary: &Path, tree: &Path) -> Result<()> {
 /// Makes the modes independent of the umask.
 fn reset_modes(tree: &Path) -> Result<()> {
     output(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(tree)).map(drop)
-}
-
-/// Moves `tree` to `/usr` of a Debian package, and returns the package's file name.
-fn debian_package(staging: &Path, tree: &Path, dist: &Path) -> Result<String> {
-    // dpkg-shlibdeps only runs in what looks like a source package.
-    write(&staging.join("debian/control"), b"")?;
-    let root = staging.join("debian/kgents");
-    let usr = root.join("usr");
-    fs::create_dir_all(root.join("DEBIAN"))
-        .and_then(|()| fs::rename(tree, &usr))
-        // Debian uses different paths for these two.
-        .and_then(|()| {
-            let zsh = usr.join("share/zsh");
-            fs::rename(zsh.join("site-functions"), zsh.join("vendor-completions"))?;
-            let doc = usr.join("share/doc/kgents");
-            fs::copy(doc.join("LICENSE"), doc.join("copyright"))
-        })
-        .with_context(|| format!("cannot create `{}`", root.display()))?;
-    let mut shlibdeps = Command::new("dpkg-shlibdeps");
-    let depends = output(
-        shlibdeps
-            .current_dir(staging)
-            .arg("-O")
-            .arg(usr.join(BINARY)),
-    )?;
-    let depends = depends.trim().trim_start_matches("shlibs:Depends=");
-    let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
-    let architecture = architecture.trim();
-    let version = env!("CARGO_PKG_VERSION");
-    // `~` sorts a pre-release before its release.
-    let debian_version = version.replace('-', "~");
-    let homepage = source_url().map_or_else(String::new, |url| format!("Homepage: {url}\n"));
-    let control = format!(
-        "Package: kgents\n\
-         Version: {debian_version}\n\
-         Architecture: {architecture}\n\
-         Maintainer: kgents maintainers <maintainers@kgents.invalid>\n\
-         Depends: {depends}\n\
-         Recommends: ca-certificates\n\
-         Section: net\n\
-         Priority: optional\n\
-         {homepage}\
-         Description: agent mesh with routing, policies, budgets and an audit log\n \
-         kgents routes A2A and MCP requests to agents, authorizes them with Cedar\n \
-         policies, enforces budgets and records a tamper-evident audit log.\n"
-    );
-    write(&root.join("DEBIAN/control"), control.as_bytes())?;
-    reset_modes(&root)?;
-    let file = format!("kgents_{version}_{architecture}.deb");
-    let mut dpkg = Command::new("dpkg-deb");
-    // Every dpkg reads gzip; Ubuntu's default, zstd, needs Debian 12.
-    dpkg.args(["--root-owner-group", "-Zgzip", "--build"]);
-    step("Debian package", dpkg.arg(&root).arg(dist.join(&file)))?;
-    Ok(file)
-}
-
-/// Unpacks every package that the checksums name, and runs its demo in an empty folder, as a user
-/// without Rust would.
-fn verify(dist: &Path) -> Result<()> {
-    let sums = read(&dist.join(CHECKSUMS)).context("nothing to verify; run `cargo xtask dist`")?;
-    let mut check = Command::new("sha256sum");
-    check.current_dir(dist).args(["--strict", "-c", CHECKSUMS]);
-    step("checksums", &mut check)?;
-    let sums = String::from_utf8_lossy(&sums);
-    for (_, file) in sums.lines().filter_map(|line| line.split_once("  ")) {
-        let unpacked = tempfile::tempdir()?;
-        let elsewhere = tempfile::tempdir()?;
-        let (program, flag, prefix) = match file.strip_suffix(".tar.gz") {
-            Some(name) => ("tar", "-xzf", name),
-            None => ("dpkg-deb", "--extract", "usr"),
-        };
-        let mut unpack = Command::new(program);
-        unpack.current_dir(&unpacked).arg(flag).arg(dist.join(file));
-        output(unpack.args((program == "dpkg-deb").then_some(".")))?;
-        let prefix = unpacked.path().join(prefix);
-        for path in [
-            "share/man/man1/kgents-demo.1.gz",
-            "share/doc/kgents/LICENSE",
-            model::PACKAGED_NOTICE,
-            "share/bash-completion/completions/kgents",
-        ] {
-            ensure!(prefix.join(path).is_file(), "`{file}` lacks `{path}`");
-        }
-        let kgents = |arguments: &[&str]| {
-            let mut kgents = Command::new(prefix.join(BINARY));
-            kgents.current_dir(&elsewhere).args(arguments).env_clear();
-            kgents
-                .env("HOME", elsewhere.path())
-                .env("PATH", prefix.join("bin"));
-            kgents
-        };
-        step(
-            &format!("sentence encoder of {file}"),
-            &mut kgents(&["encoder", "status"]),
-        )?;
-        let mut demo = kgents(&["demo"]);
-        step(&format!("demo from {file}"), &mut demo)?;
-        step(&format!("Spin suite from {file}"), demo.arg("--spin"))?;
-        println!("verified {file}");
-    }
-    Ok(())
 }

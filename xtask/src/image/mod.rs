@@ -5,7 +5,9 @@
 //! the sentence encoder, and for the second image the Rust compiler. The third has only the
 //! sidecar, its deciders and the C library.
 
+mod index;
 mod layer;
+pub mod push;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,14 +17,15 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::build::{self, Scope};
-use crate::model;
 use crate::prerequisites::DECIDER_TARGET;
-use crate::workspace::{Profile, Workspace, headline, output, source_url, step, succeeds, write};
+use crate::workspace::{Profile, VERSION, Workspace, headline, output, sha256, source_url, write};
+use crate::{licenses, model};
+pub use index::Layout;
 use layer::Layer;
+use push::Registry;
 
 /// A reserved domain (RFC 2606), so that nobody can serve an image under this name.
-const REPOSITORY: &str = "kgents.invalid/kgents";
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub const PLACEHOLDER_REGISTRY: &str = "kgents.invalid";
 /// Each image's tag suffix, program and layers. The binary comes last, since it changes most often.
 const IMAGES: [(&str, &str, &[&str]); 3] = [
     ("", "kgents", &["base", "binary"]),
@@ -49,11 +52,26 @@ const CA_BUNDLES: [&str; 3] = [
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Also push REGISTRY/kgents and the Spin application REGISTRY/suite, whole and by component. Needs `skopeo`.
-    #[arg(long, value_name = "REGISTRY")]
+    #[arg(long, value_name = "REGISTRY", value_parser = parse_registry)]
     push: Option<String>,
     /// Push over plain HTTP.
     #[arg(long, requires = "push")]
     insecure: bool,
+}
+
+/// Checks a registry and its path, such as `registry.example/team`, and removes a final slash.
+///
+/// # Errors
+/// When no image can have a name that starts so.
+pub fn parse_registry(text: &str) -> Result<String> {
+    let registry = text.trim_end_matches('/');
+    let is_allowed = |c| matches!(c, 'a'..='z' | '0'..='9' | '.' | '-' | '_' | ':' | '[' | ']');
+    let is_segment = |segment: &str| !segment.is_empty() && segment.chars().all(is_allowed);
+    ensure!(
+        registry.split('/').all(is_segment),
+        "write the registry in lower case and without `https://`, like `registry.example/team`"
+    );
+    Ok(registry.to_owned())
 }
 
 /// Builds the images, and pushes them if asked to.
@@ -65,35 +83,21 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         cfg!(target_os = "linux"),
         "images hold Linux programs; build the Containerfile instead"
     );
-    ensure!(
-        arguments.push.is_none() || succeeds(Command::new("skopeo").arg("--version")),
-        "--push needs `skopeo`; install it with your package manager"
-    );
+    let registry = arguments.push.as_deref();
+    let registry = registry.map(|name| Registry::new(name, arguments.insecure));
+    let registry = registry.transpose()?;
     build::cli(workspace, Scope::Embedded)?;
     build::sidecar(workspace)?;
-    println!("{}", pack(workspace)?.display());
-    let Some(registry) = arguments.push.as_deref().map(|to| to.trim_end_matches('/')) else {
-        return Ok(());
-    };
-    for (suffix, ..) in IMAGES {
-        let layout = workspace.target.join("images/layout");
-        let mut skopeo = Command::new("skopeo");
-        skopeo
-            .arg("copy")
-            .args(arguments.insecure.then_some("--dest-tls-verify=false"));
-        skopeo.arg(format!("oci:{}:{VERSION}{suffix}", layout.display()));
-        step(
-            "push",
-            skopeo.arg(format!("docker://{registry}/kgents:{VERSION}{suffix}")),
-        )?;
+    let archive = pack(workspace)?;
+    println!("{}", archive.display());
+    if let Some(registry) = registry {
+        registry.push_images(&Layout::join(&workspace.target, &[archive])?)?;
+        registry.push_suite(&workspace.binary("kgents"))?;
+        println!(
+            "install with --set image.repository={}/kgents",
+            registry.name
+        );
     }
-    let mut suite = Command::new(workspace.binary("kgents"));
-    suite
-        .args(["app", "push"])
-        .args(arguments.insecure.then_some("--insecure"));
-    suite.arg("-f").arg(&workspace.root);
-    step("push", suite.arg(format!("{registry}/suite:{VERSION}")))?;
-    println!("install with --set image.repository={registry}/kgents");
     Ok(())
 }
 
@@ -124,12 +128,21 @@ pub fn pack(workspace: &Workspace) -> Result<PathBuf> {
     fs::create_dir_all(&layers)?;
     fs::create_dir_all(layout.join("blobs/sha256"))?;
     let binary = workspace.binary("kgents");
-    base(workspace, Layer::create(&layers.join("base.tar"))?)?;
+    let licenses = licenses::for_this_machine(workspace)?;
+    base(
+        workspace,
+        &licenses,
+        Layer::create(&layers.join("base.tar"))?,
+    )?;
     toolchain(workspace, Layer::create(&layers.join("toolchain.tar"))?)?;
     let mut layer = Layer::create(&layers.join("binary.tar"))?;
     layer.server("usr/local/bin/kgents", &binary)?;
     layer.finish()?;
-    sidecar(workspace, Layer::create(&layers.join("sidecar.tar"))?)?;
+    sidecar(
+        workspace,
+        &licenses,
+        Layer::create(&layers.join("sidecar.tar"))?,
+    )?;
     let mut blobs = Vec::new();
     for name in ["base", "toolchain", "binary", "sidecar"] {
         let file = layers.join(format!("{name}.tar"));
@@ -160,7 +173,7 @@ pub fn pack(workspace: &Workspace) -> Result<PathBuf> {
     Ok(archive)
 }
 
-fn base(workspace: &Workspace, mut layer: Layer) -> Result<()> {
+fn base(workspace: &Workspace, licenses: &str, mut layer: Layer) -> Result<()> {
     let binary = workspace.binary("kgents");
     let encoder = model::install(Command::new(&binary))?;
     let roots = CA_BUNDLES.iter().map(Path::new).find(|file| file.is_file());
@@ -171,10 +184,10 @@ fn base(workspace: &Workspace, mut layer: Layer) -> Result<()> {
     let notice = workspace.root.join(model::NOTICE);
     layer.copy(usr.join(model::PACKAGED), &encoder, 0o644)?;
     layer.copy(usr.join(model::PACKAGED_NOTICE), &notice, 0o644)?;
-    common(workspace, layer)
+    common(workspace, licenses, layer)
 }
 
-fn sidecar(workspace: &Workspace, mut layer: Layer) -> Result<()> {
+fn sidecar(workspace: &Workspace, licenses: &str, mut layer: Layer) -> Result<()> {
     let binary = workspace.binary("kgents-sidecar");
     layer.libraries(&binary, None)?;
     layer.copy("usr/local/bin/kgents-sidecar", &binary, 0o755)?;
@@ -189,11 +202,12 @@ fn sidecar(workspace: &Workspace, mut layer: Layer) -> Result<()> {
             )?;
         }
     }
-    common(workspace, layer)
+    common(workspace, licenses, layer)
 }
 
-/// Adds the licence, the user and the user's folders.
-fn common(workspace: &Workspace, mut layer: Layer) -> Result<()> {
+/// Adds the licences, the user and the user's folders.
+fn common(workspace: &Workspace, licenses: &str, mut layer: Layer) -> Result<()> {
+    layer.text(&format!("usr/{}", licenses::PACKAGED), licenses)?;
     layer.copy(
         "usr/share/doc/kgents/LICENSE",
         &workspace.root.join("LICENSE"),
@@ -248,11 +262,6 @@ fn toolchain(workspace: &Workspace, mut layer: Layer) -> Result<()> {
 /// Stores an image's configuration and manifest. Returns its entries for `index.json` and for
 /// Docker's `manifest.json`.
 fn image(layout: &Path, (tag, program): (&str, &str), layers: &[&Value]) -> Result<(Value, Value)> {
-    let store = |content: Value, kind: &str| {
-        let file = tempfile::NamedTempFile::new_in(layout)?;
-        write(file.path(), content.to_string().as_bytes())?;
-        blob(layout, file.path(), kind)
-    };
     let digest = |blob: &Value| {
         blob.get("digest")
             .and_then(Value::as_str)
@@ -273,11 +282,11 @@ fn image(layout: &Path, (tag, program): (&str, &str), layers: &[&Value]) -> Resu
         },
         "rootfs": { "type": "layers", "diff_ids": layers.iter().map(|one| digest(one)).collect::<Vec<_>>() },
     });
-    let config = store(config, "config.v1+json")?;
+    let config = json_blob(layout, &config, "config.v1+json")?;
     let kind = "manifest.v1+json";
     let manifest = json!({ "schemaVersion": 2, "mediaType": media_type(kind), "config": config, "layers": layers });
-    let mut entry = store(manifest, kind)?;
-    let name = format!("{REPOSITORY}:{tag}");
+    let mut entry = json_blob(layout, &manifest, kind)?;
+    let name = format!("{PLACEHOLDER_REGISTRY}/kgents:{tag}");
     let names =
         json!({ "io.containerd.image.name": name, "org.opencontainers.image.ref.name": tag });
     if let Some(fields) = entry.as_object_mut() {
@@ -291,11 +300,17 @@ fn image(layout: &Path, (tag, program): (&str, &str), layers: &[&Value]) -> Resu
     ))
 }
 
+/// Stores JSON in the layout, and returns its descriptor.
+fn json_blob(layout: &Path, content: &Value, kind: &str) -> Result<Value> {
+    let file = tempfile::NamedTempFile::new_in(layout)?;
+    write(file.path(), content.to_string().as_bytes())?;
+    blob(layout, file.path(), kind)
+}
+
 /// Links a file into the layout under its digest, and returns its descriptor.
 fn blob(layout: &Path, file: &Path, kind: &str) -> Result<Value> {
-    let sum = output(Command::new("sha256sum").arg(file))?;
-    let sum = sum.split_whitespace().next().unwrap_or_default();
-    fs::hard_link(file, layout.join("blobs/sha256").join(sum))?;
+    let sum = sha256(file)?;
+    fs::hard_link(file, layout.join("blobs/sha256").join(&sum))?;
     let size = file.metadata()?.len();
     Ok(json!({ "mediaType": media_type(kind), "digest": format!("sha256:{sum}"), "size": size }))
 }
@@ -307,6 +322,16 @@ fn media_type(kind: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_registry_is_refused_if_no_image_can_be_named_after_it() {
+        for name in ["ghcr.io/owner/repo", "127.0.0.1:5000", "[::1]:5000/a_b"] {
+            assert_eq!(parse_registry(&format!("{name}/")).unwrap(), name);
+        }
+        for name in ["", "ghcr.io/Owner", "https://ghcr.io/owner", "a b", "/team"] {
+            assert!(parse_registry(name).is_err(), "{name}");
+        }
+    }
 
     #[test]
     fn the_containerfile_has_the_same_user_and_environment() {
