@@ -74,6 +74,8 @@ Then, in a second terminal:
   kgents ask \"how many tokens does the translation team have left?\"
   kgents agents add URL_OF_AN_AGENT_CARD --allow everyone
 
+A package has the manual in share/kgents/docs, such as /usr/share/kgents/docs.
+
 Exit codes: 0 success, 1 other error, 2 usage error, 3 fallback or no agent found,
 4 denied, 5 unavailable."
 )]

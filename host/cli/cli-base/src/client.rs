@@ -32,6 +32,12 @@ pub const CLI_GATEWAY: &str = "cli";
 const CHECK: &str = "run `kgents check`";
 const OTHER_DATA_DIR: &str = "if one is running, select its data folder with --data or KGENTS_DATA";
 
+/// Why a data folder is locked while no mesh serves on it.
+pub const FOLDER_IN_USE: &str =
+    "one is starting or stopping, or a backup or restore uses the folder";
+/// What to do then.
+pub const WAIT_FOR_START: &str = "wait, and try again; the log of `kgents up` shows its progress";
+
 /// A client that calls a mesh as one principal.
 pub struct Mesh {
     run: Run,
@@ -46,6 +52,9 @@ pub enum ConnectError {
     /// No mesh runs on this data folder.
     #[error("no mesh is running on `{}`", .0.display())]
     NotRunning(PathBuf),
+    /// A process holds the data folder, but does not serve yet.
+    #[error("no mesh is running on `{}` yet; {FOLDER_IN_USE}", .0.display())]
+    Starting(PathBuf),
     /// The mesh was killed and left its run.json behind.
     #[error("the mesh on `{}` (process {pid}) is no longer running", data_dir.display())]
     Gone {
@@ -151,6 +160,9 @@ impl Mesh {
     ) -> Result<Self, ConnectError> {
         let run = match run::find(data_dir) {
             Found::Running(run) => run,
+            Found::Stopped if run::is_locked(data_dir) => {
+                return Err(ConnectError::Starting(data_dir.to_owned()));
+            }
             Found::Stopped => return Err(ConnectError::NotRunning(data_dir.to_owned())),
             Found::Stale(run) => {
                 return Err(ConnectError::Gone {
@@ -342,6 +354,9 @@ impl From<ConnectError> for Failure {
                 let hint = format!("start one with `{command}`; {OTHER_DATA_DIR}");
                 Self::new(Exit::Unavailable, "NOT_RUNNING", message)
                     .hint(last_start_error(&data_dir).unwrap_or(hint))
+            }
+            ConnectError::Starting(_) => {
+                Self::new(Exit::Unavailable, "NOT_RUNNING", message).hint(WAIT_FOR_START)
             }
             ConnectError::Gone { data_dir, .. } => {
                 let command = restart_command(&data_dir);

@@ -28,9 +28,21 @@ pub(crate) fn open(data_dir: &Path) -> anyhow::Result<File> {
     Ok(file)
 }
 
-/// Tells later backups where the mesh folder is. Blocks.
+/// Tells later backups where the mesh folder is, and warns if it was another before. Blocks.
 pub(crate) fn note_mesh_folder(config: &kgents_config::Config) {
     let mesh_dir = config.mesh_dir.as_deref();
+    // A folder that is gone has been moved, or was mounted in an earlier pod.
+    if let Some(last) = kgents_backup::last_mesh_folder(&config.data_dir)
+        && let Ok(last) = last.canonicalize()
+        && let Some(Ok(current)) = mesh_dir.map(Path::canonicalize)
+        && last != current
+    {
+        tracing::warn!(
+            last = %last.display(),
+            "the data folder last served another mesh folder, and keeps its agents, keys and audit log; \
+             for a separate mesh, pass --data DIR"
+        );
+    }
     if let Err(error) = kgents_backup::note_mesh_folder(&config.data_dir, mesh_dir) {
         tracing::warn!(%error, "cannot note the mesh folder; pass --mesh-dir to `kgents backup`");
     }

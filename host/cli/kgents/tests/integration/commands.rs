@@ -317,6 +317,10 @@ fn an_unavailable_mesh_exits_with_5_and_a_hint() {
     let port = kgents_free_port::free_port();
     let lock = claim(dir.path(), port, dir.path());
     check("cannot reach the mesh");
+    let (run, aside) = (dir.path().join("run.json"), dir.path().join("aside"));
+    std::fs::rename(&run, &aside).unwrap();
+    check("one is starting");
+    std::fs::rename(&aside, &run).unwrap();
     drop(lock);
     check("is no longer running");
     std::fs::write(dir.path().join("run.json"), "{").unwrap();

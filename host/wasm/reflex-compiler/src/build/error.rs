@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 pub enum Error {
     /// There is no Rust compiler.
     #[error(
-        "rustc is not on the PATH; install it from https://rustup.rs to compile reflexes \
-         (compiled reflexes run without it)"
+        "rustc is not on the PATH; install it from https://rustup.rs to compile reflexes, or add \
+         ~/.cargo/bin to the PATH of kgents (compiled reflexes run without it)"
     )]
     NoRustc,
     /// The Rust compiler is too old.

@@ -437,7 +437,8 @@ pub fn model(context: &Context) -> Finding {
         }
         None => Finding::warn(
             ENCODER_SUBJECT,
-            "not installed; routing uses keywords only, without semantic search",
+            "not installed; routing uses keywords only, without semantic search. A package's binary \
+             finds it only if it is linked, not copied",
             "kgents encoder install",
         ),
     }

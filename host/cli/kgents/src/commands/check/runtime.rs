@@ -15,12 +15,12 @@ use serde_json::Value;
 
 use super::files::Folder;
 use super::{Finding, database, learning, problems, reflexes, routing};
-use crate::client::{Mesh, restart_command};
+use crate::client::{FOLDER_IN_USE, Mesh, WAIT_FOR_START, restart_command};
 use crate::clock;
 use crate::commands::Context;
 use crate::config::Config;
 use crate::config::paths::quoted;
-use crate::config::run::{Found, Run};
+use crate::config::run::{Found, Run, is_locked};
 
 /// How often to poll a mesh that has not reloaded a file that was just saved.
 const POLLS_MAX: u32 = 20;
@@ -68,6 +68,11 @@ pub async fn mesh(context: &Context, found: &Found, on_disk: OnDisk<'_>) -> Vec<
     };
     match found {
         Found::Running(run) => running(context, run, on_disk).await,
+        Found::Stopped if is_locked(&context.data_dir) => vec![Finding::warn(
+            subject,
+            format!("no mesh is running on this data folder yet; {FOLDER_IN_USE}"),
+            WAIT_FOR_START,
+        )],
         Found::Stopped => down(
             "no mesh is running on this data folder".to_owned(),
             "this replica is stopped".to_owned(),
