@@ -6,11 +6,16 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use kgents_engine::reflexes::{ReflexConfig, ReflexEngine};
 use kgents_reflex_compiler::build::Builder;
 use kgents_reflex_compiler::{check, examples};
+
+/// The processor time of one example. Whether kgents builds must not depend on the machine's speed, and
+/// an emulator needs longer than a mesh allows to translate a rule's code in its first run.
+const EXAMPLE_DEADLINE: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
@@ -30,7 +35,10 @@ fn main() -> ExitCode {
 
 fn compile_folder(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to).with_context(|| format!("cannot create `{}`", to.display()))?;
-    let engine = ReflexEngine::new(ReflexConfig::default())?;
+    let engine = ReflexEngine::new(ReflexConfig {
+        deadline: EXAMPLE_DEADLINE,
+        ..ReflexConfig::default()
+    })?;
     // The cache is in the output folder, so unchanged rules are not recompiled.
     let builder = Builder::new(to.join("cache"));
     let mut names = Vec::new();
