@@ -120,6 +120,7 @@ mod tests {
             profile: Profile::Dev,
             uses_pgo: false,
             lints_in_build: false,
+            cross_target: None,
             target: root.join("built"),
             components: root.join("components"),
             root,

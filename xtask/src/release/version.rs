@@ -1,4 +1,4 @@
-//! Checks that the tag, the chart and the examples name the version of `Cargo.toml`. Otherwise a
+//! Checks that the tag, the changelog, the chart and the examples name the version of `Cargo.toml`. Otherwise a
 //! release would pull images that do not exist, or those of an earlier release.
 
 use std::path::Path;
@@ -23,17 +23,22 @@ pub fn check_tag(tag: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks the chart, and the image tags in every manifest that is shipped.
+/// Checks the changelog, the chart, and the image tags in every manifest that is shipped.
 ///
 /// # Errors
 /// The first file that has another version.
 pub fn check_files(checkout: &Path) -> Result<()> {
-    let chart = read_text(&checkout.join(CHART))?;
-    for key in ["version", "appVersion"] {
-        let expected = format!("{key}: {VERSION}");
+    for (file, start) in [
+        ("CHANGELOG.md", "##"),
+        (CHART, "version:"),
+        (CHART, "appVersion:"),
+    ] {
+        let expected = format!("{start} {VERSION}");
         ensure!(
-            chart.lines().any(|line| line == expected),
-            "`{CHART}` needs the line `{expected}`, as Cargo.toml has that version"
+            read_text(&checkout.join(file))?
+                .lines()
+                .any(|line| line == expected),
+            "`{file}` needs the line `{expected}`, as Cargo.toml has that version"
         );
     }
     let mut files = share::files(checkout)?;
