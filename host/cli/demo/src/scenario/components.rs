@@ -1,5 +1,6 @@
 //! Steps that show WebAssembly components at work: a reflex, the gateway, and where each runs.
 
+use std::fs::{self, File};
 use std::process::Stdio;
 
 use kgents_types::FailureKind;
@@ -108,6 +109,7 @@ async fn start_gateway(
     let token = kgents(folder, &["token", "--gateway", "demo"]).await?;
     let arguments = ["up", "-f", &app, "--component-id", "gateway"];
     reporter.command(step, format!("$ kgents {}", arguments.join(" ")));
+    let log = folder.path().join("gateway.log");
     let mut child = Command::new(std::env::current_exe().map_err(failed)?)
         .args(arguments)
         .args(["--listen", "127.0.0.1:0", "--output", "json", "--data"])
@@ -117,14 +119,19 @@ async fn start_gateway(
         .env("SPIN_VARIABLE_GATEWAY_TOKEN", token)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
-        .stderr(Stdio::null())
+        .stderr(File::create(&log).map_err(failed)?)
         .kill_on_drop(true)
         .spawn()
         .map_err(failed)?;
     let stdout = child.stdout.take().ok_or_else(|| failed("no output"))?;
     let mut lines = BufReader::new(stdout).lines();
     let line = tokio::time::timeout(START_MAX, lines.next_line()).await;
-    let line = line.map_err(failed)?.map_err(failed)?.unwrap_or_default();
+    let Some(line) = line.map_err(failed)?.map_err(failed)? else {
+        let status = child.wait().await.map_err(failed)?;
+        let log = fs::read_to_string(&log).map_err(failed)?;
+        let message = format!("the gateway exited with {status}\n{log}");
+        return Err(failed(message.trim_end()));
+    };
     let serving: Value = serde_json::from_str(&line).unwrap_or_default();
     let listen = serving.get("listen").and_then(Value::as_str);
     let listen = listen.ok_or_else(|| failed(format!("the gateway did not start: {line}")))?;
