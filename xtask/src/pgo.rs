@@ -19,6 +19,9 @@ use crate::workspace::{Profile, Workspace, headline, output, step};
 /// The variable with the flag that the wrapper adds.
 pub const FLAG_VARIABLE: &str = "KGENTS_PGO_FLAG";
 const INSTRUMENT: &str = "-Cprofile-generate";
+/// The threads' stack size in the training run. The instrumented binary is linked without optimisation, so
+/// a recursive function of Cranelift takes 500 KB for each call, and overflows the default of 2 MiB.
+const INSTRUMENTED_STACK_BYTES: usize = 16 << 20;
 /// Numeric kernels. Their loops would outnumber all other counts, so that the request path would
 /// look cold.
 const EXCLUDED_CRATES: [&str; 7] = [
@@ -113,6 +116,7 @@ fn record(workspace: &Workspace, profile: &Path) -> Result<()> {
     let instrumented = |program: &Path| {
         let mut command = Command::new(program);
         command.env("LLVM_PROFILE_FILE", raw.join("%m.profraw"));
+        command.env("RUST_MIN_STACK", INSTRUMENTED_STACK_BYTES.to_string());
         command
     };
     model::install(instrumented(&kgents))?;
