@@ -1,4 +1,4 @@
-//! What differs between the platforms of the packages.
+//! Runs the demos with a limited virtual address space.
 
 use kgents_tests::process::has;
 use kgents_tests::{Mesh, Setup, suite};

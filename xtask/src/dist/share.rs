@@ -13,7 +13,7 @@ use crate::workspace::{VERSION, file_names, read, source_url, write};
 pub const PACKAGED: &str = "share/kgents";
 /// The files and folders, one on each line. The tests of the manual get no others.
 const SHARED: &str = include_str!("share.txt");
-/// What running an example leaves in its folder.
+/// Build output, caches and secrets in the examples' folders, which are not packaged.
 const LEFT_OUT: [&str; 6] = [
     ".env",
     ".spin",

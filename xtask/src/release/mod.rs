@@ -107,7 +107,8 @@ fn variable(name: &str) -> Result<String> {
     env::var(name).with_context(|| format!("set the environment variable {name}"))
 }
 
-/// Checks all that can be checked before the first push, so that a failure leaves no partial release.
+/// Checks the packages and images before the first push. An interrupted run leaves some tags pushed,
+/// and the next run overwrites them.
 fn publish(workspace: &Workspace, name: &str, images: &Images) -> Result<()> {
     let repository = source_url().context(
         "set GITHUB_SERVER_URL and GITHUB_REPOSITORY, which say where the packages are downloaded",

@@ -35,7 +35,7 @@ const OTHER_DATA_DIR: &str = "if one is running, select its data folder with --d
 /// Why a data folder is locked while no mesh serves on it.
 pub const FOLDER_IN_USE: &str =
     "one is starting or stopping, or a backup or restore uses the folder";
-/// What to do then.
+/// The hint for [`FOLDER_IN_USE`].
 pub const WAIT_FOR_START: &str = "wait, and try again; the log of `kgents up` shows its progress";
 
 /// A client that calls a mesh as one principal.
