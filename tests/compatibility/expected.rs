@@ -35,6 +35,9 @@ pub struct Expected {
     pub erasure: Option<OpenErasure>,
     pub user: Option<User>,
     pub safeguards: Option<Safeguards>,
+    /// The file of each replaced decider, in the mesh folder.
+    #[serde(default)]
+    pub replaced_deciders: BTreeMap<String, String>,
     /// Fields that `/v1/stats` must return for each query.
     #[serde(default)]
     pub statistics: BTreeMap<String, Value>,
@@ -56,6 +59,8 @@ pub struct Audit {
     pub key: String,
     pub events: usize,
     pub root: String,
+    /// The path of a compressed segment, in the data folder.
+    pub compressed_segment: Option<String>,
 }
 
 /// The paths of a `pg_dump` with the same state as the data folder, and of its state key.

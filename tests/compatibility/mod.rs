@@ -6,12 +6,13 @@ mod stored;
 mod surface;
 mod tools;
 mod unpack;
+mod upgrade_steps;
 mod user;
 
 use std::fs;
 use std::path::PathBuf;
 
-/// The `release-N` folders.
+/// The `release-N` folders, oldest first.
 fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(kgents_tests::root().join("tests/compatibility")).unwrap();
     let mut releases: Vec<PathBuf> = entries

@@ -13,7 +13,11 @@ use serde_json::{Value, json};
 use super::expected::{Denial, Expected, OpenErasure, OpenProposal, StoredSidecar, Task};
 use super::unpack::{Env, Source, clock, lock, unpack};
 use super::{safeguards, tools, user};
+use crate::replacements::{digest, until_running};
 use crate::stats::stats;
+
+/// The first bytes of a Zstandard frame (RFC 8878).
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 #[test]
 fn the_data_of_every_release_opens_and_can_be_written_to() {
@@ -68,6 +72,10 @@ fn check_release(release: &Path, expected: &Expected, source: Source) {
     let pinned = expected.pinned.as_ref();
     let _server = pinned.map(|pinned| Scripted::on(bind(pinned.address), tools::server(pinned)));
 
+    if let (Source::Folder, Some(segment)) = (source, &expected.audit.compressed_segment) {
+        let bytes = fs::read(mesh.data().join(segment)).unwrap();
+        assert!(bytes.starts_with(&ZSTD_MAGIC));
+    }
     let report = verify_audit(&mesh, expected);
     assert_eq!(report["events"], expected.audit.events, "{report}");
     assert_eq!(report["head"]["root"], expected.audit.root, "{report}");
@@ -200,6 +208,9 @@ fn check_state(mesh: &Mesh, expected: &Expected, source: Source) {
         assert!(contains(&actual, fields), "{line}: {actual} lacks {fields}");
     }
     check_account(mesh, expected);
+    for (decider, file) in &expected.replaced_deciders {
+        check_replacement(mesh, decider, file);
+    }
     let api_keys = expected.api_keys.as_ref();
     let caller = api_keys.map(|file| tools::check_api_keys(mesh, file));
     if let Some(pinned) = &expected.pinned {
@@ -208,6 +219,15 @@ fn check_state(mesh: &Mesh, expected: &Expected, source: Source) {
     if let Some(stored) = &expected.user {
         user::check(mesh, stored, source);
     }
+}
+
+/// The component that the release's WIT was compiled into is in force, and decides a new call.
+fn check_replacement(mesh: &Mesh, decider: &str, file: &str) {
+    let wasm = fs::read(mesh.dir().join(file)).unwrap();
+    until_running(mesh, decider, Some(&wasm));
+    let answer = mesh.client().say("/agents/echo", "hello");
+    let event = mesh.event(answer.header("kgents-event").unwrap());
+    assert_eq!(event["metadata"]["deciders"][decider], digest(&wasm));
 }
 
 fn check_account(mesh: &Mesh, expected: &Expected) {

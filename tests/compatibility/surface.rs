@@ -1,4 +1,4 @@
-//! Every name in a release's `surface.txt` is still offered.
+//! Every name in the last release's `surface.txt` is still offered, unless an upgrade step names it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -7,10 +7,14 @@ use kgents_tests::scripted::Scripted;
 use kgents_tests::{Agent, Client, Mesh, Setup, root, until};
 use serde_json::{Value, json};
 
+use super::upgrade_steps::UpgradeSteps;
+
+const GONE: &str = "no longer offered, and no upgrade step in CHANGELOG.md names them";
+
 /// Names, grouped by their parent (command, schema, path or package).
 type Groups = BTreeMap<String, BTreeSet<String>>;
 
-/// The union of all releases' `surface.txt`.
+/// The names that must still be offered.
 #[derive(Default)]
 struct Surface {
     /// Flags by command. The root command is the empty string.
@@ -29,21 +33,28 @@ struct Surface {
 
 impl Surface {
     fn read() -> Self {
+        let release = super::releases().pop().unwrap();
+        let text = fs::read_to_string(release.join("surface.txt")).unwrap();
+        Self::parse(&text, &UpgradeSteps::read())
+    }
+
+    fn parse(text: &str, steps: &UpgradeSteps) -> Self {
         let mut surface = Self::default();
-        for release in super::releases() {
-            let text = fs::read_to_string(release.join("surface.txt")).unwrap();
-            assert!(!text.is_empty(), "{}", release.display());
-            text.lines().for_each(|line| surface.add(line));
+        for line in text.lines() {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            if !steps.has(&written(&words)) {
+                surface.add(&words);
+            }
         }
         surface
     }
 
-    fn add(&mut self, line: &str) {
+    fn add(&mut self, words: &[&str]) {
         let insert = |groups: &mut Groups, group: &str, name: &str| {
             let names = groups.entry(group.to_owned()).or_default();
             names.insert(name.to_owned());
         };
-        match line.split_whitespace().collect::<Vec<_>>()[..] {
+        match *words {
             ["command", ref command @ ..] => insert(&mut self.flags, &command.join(" "), "--help"),
             ["flag", ref command @ .., flag] => insert(&mut self.flags, &command.join(" "), flag),
             ["member", schema, member] => insert(&mut self.members, schema, member),
@@ -52,8 +63,17 @@ impl Surface {
             ["metric", metric] => self.metrics.extend([metric.to_owned()]),
             ["action", action] => self.actions.extend([action.to_owned()]),
             ["value", path] => self.values.extend([path.to_owned()]),
-            _ => panic!("unknown kind of line: `{line}`"),
+            _ => panic!("unknown kind of line: {words:?}"),
         }
+    }
+}
+
+/// The name on a line of `surface.txt`, as the changelog writes it.
+fn written(words: &[&str]) -> String {
+    match *words {
+        ["command" | "flag", ref command @ ..] => format!("kgents {}", command.join(" ")),
+        ["route", method, path] => format!("{} {path}", method.to_uppercase()),
+        _ => words.last().copied().unwrap_or_default().to_owned(),
     }
 }
 
@@ -67,24 +87,51 @@ fn check(released: &Groups, offered: impl Fn(&str) -> BTreeSet<String>) {
         let lost = names.difference(&offered);
         missing.extend(lost.map(|name| format!("{group} {name}")));
     }
-    assert!(missing.is_empty(), "no longer offered: {missing:#?}");
+    assert!(missing.is_empty(), "{GONE}: {missing:#?}");
 }
 
 #[test]
 #[should_panic(expected = "unknown kind of line")]
 fn an_unknown_kind_of_line_fails() {
-    Surface::default().add("header kgents-event");
+    Surface::default().add(&["header", "kgents-event"]);
+}
+
+#[test]
+fn a_name_may_go_only_with_an_upgrade_step_of_the_newest_version() {
+    let changelog = "# Changelog\n\n## Unreleased\n\n### Upgrade steps\n\n\
+        1. Delete `limits.body`, and mind the window.\n\
+        2. Replace `kgents up --spin` and `GET /v1/calls`. Then run `kgents check`.\n\n\
+        ### Other changes\n\n- `listen` is faster.\n\n\
+        ## 0.1.0\n\n### Upgrade steps\n\n1. Delete `admin`.\n";
+    let lines = "member mesh body\nmember mesh limits\nmember mesh window\nmember mesh listen\n\
+        member mesh admin\nflag up --spin\nflag demo --spin\nflag check --data\n\
+        route get /v1/calls\nroute post /v1/calls\n";
+    let surface = Surface::parse(lines, &UpgradeSteps::parse(changelog));
+    assert_eq!(
+        json!([surface.members, surface.flags, surface.routes]),
+        json!([
+            {"mesh": ["admin", "limits", "listen", "window"]},
+            {"check": ["--data"], "demo": ["--spin"]},
+            {"/v1/calls": ["post"]},
+        ])
+    );
 }
 
 #[test]
 fn every_command_and_flag_is_still_offered() {
     let mesh = Mesh::folders(Setup::default());
-    check(&Surface::read().flags, |command| {
+    let steps = UpgradeSteps::read();
+    let flags = Surface::read().flags;
+    check(&flags, |command| {
         // Unlike `COMMAND --help`, this fails if the last word is not a subcommand.
         let mut args = vec!["help"];
         args.extend(command.split_whitespace());
-        let help = mesh.cli(&args).ended(0).stdout;
-        help.lines().filter_map(defined_flag).collect()
+        let help = mesh.cli(&args);
+        // A command takes its flags with it.
+        if help.code != 0 && steps.has(&format!("kgents {command}")) {
+            return flags[command].clone();
+        }
+        help.stdout.lines().filter_map(defined_flag).collect()
     });
 }
 
@@ -226,7 +273,7 @@ fn every_chart_value_still_has_a_default_and_passes_the_schema() {
     let mut values = Surface::read().values;
     assert!(!values.is_empty());
     values.retain(|path| !is_offered(path));
-    assert!(values.is_empty(), "no longer offered: {values:#?}");
+    assert!(values.is_empty(), "{GONE}: {values:#?}");
 }
 
 /// Whether a JSON Schema allows a member at this dotted path.

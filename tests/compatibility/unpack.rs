@@ -18,11 +18,12 @@ const POLICIES: &str = r#"
 "#;
 
 /// The releases whose data expires, and a time shortly after it was written.
-const CLOCKS: [(&str, &str); 4] = [
+const CLOCKS: [(&str, &str); 5] = [
     ("release-2", "2026-12-27T11:00:00Z"),
     ("release-3", "2026-12-29T05:00:00Z"),
     ("release-4", "2027-01-02T03:00:00Z"),
     ("release-5", "2027-01-04T09:00:00Z"),
+    ("release-6", "2027-01-08T22:00:00Z"),
 ];
 
 /// Environment variables.

@@ -184,8 +184,8 @@ fn a_question_that_is_matched_by_meaning_moves_no_tokens() {
 #[ignore = "slow"]
 fn held_out_questions_about_the_mesh_are_answered_and_others_are_not() {
     let (mesh, _agent, _server) = start(true);
-    if mesh.cli(&["model", "status", "--output", "json"]).code != 0 {
-        println!("skipped: model: not installed; `kgents model install` does it");
+    if mesh.cli(&["encoder", "status", "--output", "json"]).code != 0 {
+        println!("skipped: model: not installed; `kgents encoder install` does it");
         return;
     }
     mesh.until_trained(|model| model["encoder"].is_string());

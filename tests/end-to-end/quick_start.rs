@@ -275,7 +275,7 @@ fn the_encoder_matches_a_query_that_shares_no_word_with_the_card() {
         model: true,
         ..Setup::default()
     });
-    let status = mesh.cli(&["model", "status", "--output", "json"]);
+    let status = mesh.cli(&["encoder", "status", "--output", "json"]);
     if status.code != 0 {
         println!("skipped: model: not installed; `kgents encoder install` does it");
         return;

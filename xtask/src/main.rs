@@ -122,7 +122,7 @@ enum Command {
     /// Build the previous release from its commit, once, and print the path of its `kgents`.
     /// `test replicas` upgrades from that release, or from the `kgents` in `KGENTS_PREVIOUS`.
     #[command(
-        after_help = "Example:\n  KGENTS_PREVIOUS=$(cargo xtask previous a5aff37a) cargo xtask test replicas"
+        after_help = "Example:\n  KGENTS_PREVIOUS=$(cargo xtask previous HEAD~10) cargo xtask test replicas"
     )]
     Previous {
         /// Build these revisions instead.

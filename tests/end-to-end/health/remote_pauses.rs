@@ -138,7 +138,7 @@ mod replicas {
             eu.cli(&["agents", "pause", "weather-a"]).ended(0);
             until("the agent to be left out", || {
                 let agent = us.json(&["agents", "show", REMOTE]);
-                (agent["health"] == "failed" || agent["paused"] == true).then_some(())
+                (agent["paused"] == true).then_some(())
             });
             eu.cli(&["agents", "resume", "weather-a"]).ended(0);
             federation::until_health(&us, REMOTE, "healthy");

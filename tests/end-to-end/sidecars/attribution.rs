@@ -350,7 +350,7 @@ mod replicas {
 
     #[test]
     #[ignore = "slow"]
-    fn the_calls_of_a_sidecar_of_the_previous_release_keep_the_user_that_the_nucleus_knows() {
+    fn the_calls_of_a_sidecar_of_the_previous_release_count_under_their_user() {
         let Some(previous) = kgents_tests::previous_release() else {
             return;
         };
@@ -376,7 +376,7 @@ mod replicas {
         );
         assert_eq!(
             calls_by(&mesh, "user", calls_of_bob + 3),
-            json!({ "ada": 2, "bob": calls_of_bob, "helper": 1 })
+            json!({ "ada": 3, "bob": calls_of_bob })
         );
         assert!(!json!(mesh.trail()).to_string().contains("RECORD_REJECTED"));
     }

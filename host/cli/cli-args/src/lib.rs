@@ -401,11 +401,7 @@ pub enum Command {
     )]
     Mcp(McpCommand),
     /// Install and check the sentence encoder, which routes questions by meaning
-    #[command(
-        subcommand,
-        alias = "model",
-        after_help = "Examples:\n  kgents encoder install"
-    )]
+    #[command(subcommand, after_help = "Examples:\n  kgents encoder install")]
     Encoder(ModelCommand),
     /// Diagnose problems with this installation and suggest fixes
     ///
