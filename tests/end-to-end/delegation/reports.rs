@@ -1,5 +1,7 @@
 //! Chains in reports, alerts, approvals and the policy tools.
 
+mod searches;
+
 use kgents_tests::relay::{Relay, outcome};
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Client, Mesh, until};

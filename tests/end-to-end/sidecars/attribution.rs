@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::identity::now_ms;
 use super::pod::{Pod, outcome};
 use crate::delegation::sidecars::pods;
+use crate::governance::assert_has;
 
 const ADA: &str = "spiffe://mesh.local/users/ada";
 const MINUTE_MS: u64 = 60_000;
@@ -157,6 +158,21 @@ fn a_seal_names_a_user_only_for_its_holder_its_request_and_its_time() {
     });
     assert_eq!(mesh.json(&["stats", "--user", "ada"])["total"]["calls"], 4);
     assert_eq!(mesh.json(&["stats", "--user", "bob"])["total"]["calls"], 0);
+    Pod::start(&mesh, "thief").ship(&[record(
+        "claimed",
+        ("helper", "thief"),
+        &[
+            ("spec.agent.name", json!("ada")),
+            ("spec.agent.svid", json!(ADA)),
+            ("metadata.callerEvent", json!("made-up")),
+        ],
+    )]);
+    assert_eq!(mesh.event("claimed")["metadata"]["callerUnverified"], true);
+    let found = mesh.client().get("/v1/audit/events?caller=ada").text();
+    assert_has(&found, r#""name":"proven""#);
+    for unproven in ["lie-", "stolen", "claimed"] {
+        assert!(!found.contains(unproven), "{unproven}: {found}");
+    }
     let tail = mesh.cli(&["audit", "tail", "-n", "50"]).ended(0).stdout;
     let line = tail.lines().find(|line| line.contains("stolen")).unwrap();
     assert!(line.contains("unverified claim to act for ada"), "{line}");

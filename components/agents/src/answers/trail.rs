@@ -12,7 +12,7 @@ use crate::json::{Object, list, string, strings};
 use crate::name::is_label;
 use std::collections::BTreeMap;
 
-/// Counts the calls by caller and agent. A denied request reached no agent, and is counted apart.
+/// Counts the calls by caller, agent and user. A denied request reached no agent, and is counted apart.
 pub(super) fn caller_list(subject: Option<&str>, scope: &str, events: &Events) -> Answer {
     let mut counts = BTreeMap::<_, (usize, &str)>::new();
     let mut denied = 0;
@@ -23,7 +23,8 @@ pub(super) fn caller_list(subject: Option<&str>, scope: &str, events: &Events) -
         } else if event.outcome == EventOutcome::Denied {
             denied += 1;
         } else {
-            let (calls, last) = counts.entry((&event.caller, &event.target)).or_default();
+            let key = (&event.caller, &event.target, event.on_behalf_of.as_deref());
+            let (calls, last) = counts.entry(key).or_default();
             *calls += 1;
             *last = event.timestamp.as_str().max(last);
         }
@@ -33,12 +34,13 @@ pub(super) fn caller_list(subject: Option<&str>, scope: &str, events: &Events) -
     let reached = events.all.len() - denied - held;
     let mut lines = vec![format!("Latest calls {scope}: {reached}.")];
     lines.extend(bullets(counts.iter().map(
-        |((caller, agent), (calls, last))| {
+        |((caller, agent, user), (calls, last))| {
             let times = counted(*calls, "time");
             let caller = plain_caller(caller);
             format!(
-                "{caller} called {} {times}, last at {}",
+                "{caller} called {} {times}{}, last at {}",
                 plain(agent),
+                for_user(*user),
                 plain(last)
             )
         },
@@ -51,8 +53,11 @@ pub(super) fn caller_list(subject: Option<&str>, scope: &str, events: &Events) -
             "Held for approval, and counted only if approved: {held}."
         ));
     }
-    let callers = counts.iter().map(|((caller, agent), (calls, _))| {
-        let object = Object::new().text("caller", caller).text("agent", agent);
+    let callers = counts.iter().map(|((caller, agent, user), (calls, _))| {
+        let mut object = Object::new().text("caller", caller).text("agent", agent);
+        if let Some(user) = user {
+            object = object.text("on_behalf_of", user);
+        }
         object.number("calls", *calls as u64).finish()
     });
     let data = Object::new().raw("callers", &list(callers));
@@ -174,6 +179,11 @@ pub(super) fn last_denial(
     }
 }
 
+/// Names the user for whom an agent called, with a leading space.
+fn for_user(user: Option<&str>) -> String {
+    user.map_or_else(String::new, |user| format!(" for {}", plain_caller(user)))
+}
+
 fn summary(event: &Event) -> String {
     let verb = match ActionType::from(event.kind.as_str()) {
         ActionType::Invoke | ActionType::Infer => "called".to_owned(),
@@ -183,11 +193,12 @@ fn summary(event: &Event) -> String {
     let detail = event.detail.as_deref();
     let detail = detail.map(|detail| format!(" ({})", plain(detail)));
     format!(
-        "{} {} {verb} {}{}: {}",
+        "{} {} {verb} {}{}{}: {}",
         plain(&event.timestamp),
         plain_caller(&event.caller),
         plain(&event.target),
         detail.unwrap_or_default(),
+        for_user(event.on_behalf_of.as_deref()),
         plain(event.reason.as_deref().unwrap_or("ok")),
     )
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use kgents_types::AdminOperation;
 use kgents_types::audit::{ActionType, Method, RoutingMethod};
-use kgents_types::caller::{self, CallerRef};
+use kgents_types::caller::{self, CallerRef, PrincipalKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -88,6 +88,14 @@ impl AgentAuditEvent {
         } else {
             (&self.spec.agent.name, &self.spec.agent.svid)
         }
+    }
+
+    /// The user for whom an agent made the call, if that is proven.
+    #[must_use]
+    pub fn served_user(&self) -> Option<&Agent> {
+        let origin = self.metadata.chain.as_ref()?.on_behalf_of.as_ref()?;
+        let is_user = CallerRef::of(&origin.svid)?.kind() == PrincipalKind::User;
+        (is_user && !self.metadata.caller_unverified).then_some(origin)
     }
 
     /// See [`Chain::unverified_origin`].

@@ -115,7 +115,7 @@ pub struct FilterArgs {
     /// The time zone of the days, such as Europe/Berlin
     #[arg(long, default_value = "UTC", value_name = "ZONE")]
     pub tz: String,
-    /// The caller's name, email address or SPIFFE ID
+    /// The caller's name, email address or SPIFFE ID; a user's events include the calls that agents made for the user
     #[arg(long, value_name = "NAME")]
     pub caller: Option<AnyName>,
     /// The agent or other target

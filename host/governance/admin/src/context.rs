@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use kgents_audit::DecisionOutcome;
-use kgents_compliance::CallerFilter;
 use kgents_config::MeshFile;
 use kgents_directory::Agent;
 use kgents_exchange::{Exchange, Interaction, Notice};
@@ -118,11 +117,6 @@ impl AdminContext {
     /// Returns the mesh's [`user_prefixes`].
     pub(crate) fn user_prefixes(&self) -> Vec<&str> {
         self.user_prefixes.iter().map(String::as_str).collect()
-    }
-
-    /// Returns the filter for the caller that a query names.
-    pub(crate) fn caller_filter(&self, name: &str) -> CallerFilter {
-        CallerFilter::new(name, &self.user_prefixes())
     }
 
     /// Returns the agent of this name, if it is an MCP server that needs each user's own login.

@@ -1,6 +1,6 @@
 //! Selects events.
 
-use kgents_audit::DecisionOutcome;
+use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_types::caller::{
     CallerId, CallerName, CallerRef, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind,
     USER_ACCOUNT_PREFIX, display_path,
@@ -16,6 +16,8 @@ pub struct CallerFilter {
     text: String,
     name: Option<CallerName>,
     prefixes: Vec<String>,
+    /// The users whose email address the text is, though their IDs do not show it.
+    logins: Vec<CallerId>,
 }
 
 impl CallerFilter {
@@ -29,12 +31,19 @@ impl CallerFilter {
             text: text.to_owned(),
             name: text.parse().ok(),
             prefixes: prefixes.map(str::to_owned).collect(),
+            logins: Vec::new(),
         }
+    }
+
+    /// Also selects these users, who have logged in with the filter's email address.
+    #[must_use]
+    pub fn with_logins(self, logins: Vec<CallerId>) -> Self {
+        Self { logins, ..self }
     }
 
     /// Whether it selects the caller with this SPIFFE ID, or with this name if it has no ID.
     pub fn matches(&self, id: &str) -> bool {
-        if id == self.text {
+        if id == self.text || self.logins.iter().any(|login| login.as_str() == id) {
             return true;
         }
         let (Some(name), Some(caller)) = (&self.name, CallerRef::of(id)) else {
@@ -42,6 +51,17 @@ impl CallerFilter {
         };
         let prefixes: Vec<&str> = self.prefixes.iter().map(String::as_str).collect();
         name.matches(caller, &prefixes)
+    }
+
+    /// Whether it selects an event's caller, or the user for whom an agent made the call.
+    fn matches_event(&self, event: &AgentAuditEvent) -> bool {
+        let caller = &event.spec.agent;
+        // The nucleus records each call of a user itself, so a sidecar's claim can only add false ones.
+        let is_claimed_user = event.metadata.caller_unverified
+            && CallerRef::of(&caller.svid).is_some_and(|id| id.kind() == PrincipalKind::User);
+        let made_it = !is_claimed_user && (self.text == caller.name || self.matches(&caller.svid));
+        let served = event.served_user();
+        made_it || served.is_some_and(|user| self.matches(&user.svid))
     }
 
     /// Whether it selects an event's target: as recorded, as shown to people, or by the name of the
@@ -63,7 +83,7 @@ impl CallerFilter {
 pub struct Filter {
     /// The period in which the event began.
     pub period: Period,
-    /// Its caller.
+    /// Its caller, or the user for whom an agent made the call.
     pub caller: Option<CallerFilter>,
     /// The id of the API key that it used, created or revoked.
     pub key: Option<String>,
@@ -105,7 +125,7 @@ impl Filter {
         let spec = &row.event.spec;
         self.caller
             .as_ref()
-            .is_none_or(|caller| caller.text == spec.agent.name || caller.matches(&spec.agent.svid))
+            .is_none_or(|caller| caller.matches_event(row.event))
             && self
                 .target
                 .as_ref()

@@ -10,14 +10,13 @@ use crate::model::Labels;
 const ON_BEHALF: &str = "(on your behalf)";
 
 /// The caller who asks.
-#[derive(Clone, Debug)]
 pub struct Viewer {
     /// Its SPIFFE ID, if it may see only the requests that it began.
     pub own_only: Option<String>,
     /// The mesh's trust domain. Its callers are named without it.
     pub trust_domain: String,
-    /// The prefixes that the mesh's issuers put before their users' names.
-    pub user_prefixes: Vec<String>,
+    /// Returns the filter for a name in a question.
+    pub caller_filter: Box<dyn Fn(&str) -> CallerFilter + Send + Sync>,
     /// The currency of the prices.
     pub currency: String,
 }
@@ -36,10 +35,9 @@ impl<'a> Selection<'a> {
     /// Takes the filters `caller`, `user`, `group`, `agent`, `tool` and `model`.
     pub fn new(viewer: &'a Viewer, filters: [&'a Option<String>; 6]) -> Self {
         let [caller, user, group, agent, tool, model] = filters.map(Option::as_deref);
-        let prefixes: Vec<&str> = viewer.user_prefixes.iter().map(String::as_str).collect();
         Self {
             viewer,
-            callers: [caller, user].map(|name| name.map(|name| CallerFilter::new(name, &prefixes))),
+            callers: [caller, user].map(|name| name.map(&viewer.caller_filter)),
             group,
             targets: [agent, tool, model],
         }

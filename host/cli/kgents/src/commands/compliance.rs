@@ -2,20 +2,18 @@
 
 use std::path::Path;
 
-use kgents_admin::api::{GetReport, SearchEvents};
+use kgents_admin::api::GetReport;
 use kgents_compliance::proof::{Inclusion, verify_report};
 use kgents_compliance::{Cache, Settings, Trails, render};
 use kgents_engine::Agents;
 use kgents_types::AdminOperation as O;
-use kgents_types::admin::queries::{EventQuery, ReportQuery};
-use kgents_types::caller::{
-    CallerRef, KUBERNETES_PREFIX, PrincipalKind, display, display_path, is_segment,
-};
+use kgents_types::admin::queries::ReportQuery;
+use kgents_types::caller::{KUBERNETES_PREFIX, PrincipalKind, display, display_path, is_segment};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::Context;
-use super::audit::query::{failure, issuer_prefix, select};
+use super::audit::query::{failure, issuer_prefix, latest_user, select};
 use crate::cli::{ComplianceCommand, ReportArgs, ReportFormat, TrailArgs};
 use crate::exit::{Exit, Failure};
 use crate::output::Format;
@@ -207,15 +205,8 @@ async fn namesake(subject: &str, context: &Context) -> Option<String> {
     if !is_segment(subject) || display(subject) != subject || is_prefixed {
         return None;
     }
-    let query = EventQuery {
-        caller: Some(PrincipalKind::User.owner(subject)),
-        limit: Some(1),
-        ..EventQuery::default()
-    };
-    let mesh = context.mesh().ok()?.with_long_timeout();
-    let found = mesh.call::<SearchEvents>("", &query).await.ok()?;
-    let user = CallerRef::of(&found.events.last()?.spec.agent.svid)?;
-    Some(user.as_str().to_owned())
+    let user = latest_user(PrincipalKind::User.owner(subject), context).await;
+    Some(user.ok()??.as_str().to_owned())
 }
 
 async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {

@@ -42,6 +42,9 @@ const reflexMatch = ({ name, mode, actions = [], categories = [] }) => `${name}$
 /** Marks a name that rests only on a sidecar's word. @param {Json} metadata */
 const unverified = ({ callerUnverified, chain }) => callerUnverified ? " (unverified)" : chain?.unverifiedOrigin === undefined ? "" : " (for an unverified caller)";
 
+/** Names the caller for whom an agent called. @param {Json} metadata */
+const served = ({ callerUnverified, chain }) => (chain?.onBehalfOf && !callerUnverified ? ` for ${displayName(chain.onBehalfOf.name)}` : "");
+
 /** Every decision is stored as APPROVE. This follows `Action::shown_type` in `host/base/audit/src/event.rs`. @param {Json} action */
 function shownType({ type, method, operation }) {
   if (type === "APPROVE" && method === "DenyApproval") return operation === "cancelled" ? "CANCEL_APPROVAL" : "DENY_APPROVAL";
@@ -57,7 +60,7 @@ const phase = ({ type, operation = "" }) => (type === "PROPOSAL" ? escapeInvisib
 /** @param {Json[]} events @param {boolean} withDetails */
 function list(events, withDetails) {
   const rows = [...events].reverse().map(({ spec, metadata }) => [
-    utc(spec.timestamp), displayName(spec.agent.name) + unverified(metadata), shownType(spec.action), displayAccount(spec.action.target),
+    utc(spec.timestamp), displayName(spec.agent.name) + served(metadata) + unverified(metadata), shownType(spec.action), displayAccount(spec.action.target),
     escapeInvisible(spec.action.tool ?? spec.action.prompt ?? spec.action.resource ?? spec.action.skill ?? ""), spec.routing?.method,
     html`${badge(outcome(spec))} <span class="dim">${spec.decision.reason ?? phase(spec.action)}</span>${spec.action.input_hash === "generated" && html` <span class="badge dim">generated</span>`}`,
     spec.decision.policy,

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use crate::monitor::time;
 use jiff::Timestamp;
 use kgents_audit::calls::{Calls, Pairing};
-use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_audit::{ActionType, AgentAuditEvent, DecisionOutcome};
 use kgents_compliance::{Filter, Period};
 use kgents_config::policy_tests::Question;
 use kgents_engine::deciders::agents::{Entry, History, Inquiry, Permission, Search};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::caller::display_name;
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind};
 use serde_json::{Value, json};
@@ -70,7 +71,7 @@ impl Governance {
             Inquiry::Activity(name) => (
                 name.clone(),
                 Filter {
-                    caller: Some(self.context.caller_filter(&name)),
+                    caller: Some(self.monitor.caller_filter(&name)),
                     ..Filter::of(Period::from_day_of(time(self.context.now_ms())))
                 },
             ),
@@ -124,7 +125,8 @@ impl Governance {
     }
 
     /// Finds the latest events, oldest first and each call once, and tells whether they are all that
-    /// match. Without `audit`, a caller gets only its own.
+    /// match. Without `audit`, a caller gets only its own. For a total, a user also gets the calls
+    /// that agents made for her, whose names she must not be told.
     pub async fn recent_events(
         &self,
         principal: &Principal,
@@ -152,17 +154,25 @@ impl Governance {
         let mut is_complete = true;
         for caller in callers {
             let filter = Filter {
-                caller: caller.map(|name| self.context.caller_filter(name)),
-                target: target.as_ref().map(|name| self.context.caller_filter(name)),
+                caller: caller.map(|name| self.monitor.caller_filter(name)),
+                target: target.as_ref().map(|name| self.monitor.caller_filter(name)),
                 tool: search.tool.clone(),
                 outcome,
                 actions: actions.clone(),
                 ..Filter::of(period.clone())
             };
             let owner = self.events_owner(principal)?;
+            let is_total = is_total_of(&filter, principal);
+            let is_readable = move |event: &AgentAuditEvent| {
+                let served = event.served_user().filter(|_| is_total);
+                owner.as_deref().is_none_or(|owner| {
+                    owner == event.attributed_caller().1
+                        || served.is_some_and(|user| user.svid == owner)
+                })
+            };
             let found = self
                 .monitor
-                .find_events(principal, filter, owner, EVENTS_MAX)
+                .find_wanted(principal, filter, is_readable, EVENTS_MAX)
                 .await?;
             let is_all = found.complete && found.events.len() < EVENTS_MAX;
             is_complete &= is_all || found.events.first().is_some_and(|one| !is_recent(one));
@@ -193,6 +203,20 @@ impl Governance {
     }
 }
 
+/// Whether the filter selects all of a user's calls of some kinds. A narrower filter would let her
+/// test for the agents, tools and models behind those that she calls.
+fn is_total_of(filter: &Filter, user: &Principal) -> bool {
+    let calls = [ActionType::Invoke, ActionType::Infer];
+    let is_call = |kind: &String| calls.iter().any(|call| call.as_str() == kind);
+    let caller = filter.caller.as_ref();
+    caller.is_none_or(|caller| caller.matches(user.svid()))
+        && filter.target.is_none()
+        && filter.tool.is_none()
+        && filter.outcome.is_none()
+        && !filter.actions.is_empty()
+        && filter.actions.iter().all(is_call)
+}
+
 fn entry(event: &AgentAuditEvent) -> Entry {
     let field = |text: &str| {
         text.split_at(text.floor_char_boundary(FIELD_BYTES_MAX))
@@ -204,13 +228,15 @@ fn entry(event: &AgentAuditEvent) -> Entry {
     let details = action
         .details()
         .map(|(name, value)| (name.to_owned(), field(value)));
+    let served = event.served_user();
+    let served = served.map(|user| ("for".to_owned(), field(&display_name(&user.name))));
     Entry {
         timestamp: field(&event.spec.timestamp),
         caller: field(&event.spec.agent.name),
         kind: field(action.kind.as_str()),
         method: field(action.method.as_str()),
         target: field(&action.target),
-        details: details.collect(),
+        details: details.chain(served).collect(),
         reason: decision
             .reason
             .as_ref()

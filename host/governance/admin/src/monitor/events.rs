@@ -88,13 +88,9 @@ pub(crate) async fn search(
         .transpose()
         .map_err(unavailable)?;
     let filter = Filter {
-        caller: query
-            .caller
-            .map(|name| handles.context.caller_filter(&name)),
+        caller: query.caller.map(|name| handles.caller_filter(&name)),
         key: query.key,
-        target: query
-            .target
-            .map(|name| handles.context.caller_filter(&name)),
+        target: query.target.map(|name| handles.caller_filter(&name)),
         tool: query.tool,
         outcome: outcome.transpose()?,
         task: query.task,

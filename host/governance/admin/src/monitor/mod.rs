@@ -30,11 +30,11 @@ use std::sync::Arc;
 
 use crate::context::AdminContext;
 use kgents_approvals::{Approvals, Kind};
-use kgents_audit::Log;
 use kgents_audit::subjects::Subjects;
+use kgents_audit::{AgentAuditEvent, Log};
 use kgents_authorization::PolicyStore;
 use kgents_compliance::tree::Tree;
-use kgents_compliance::{Filter, Report};
+use kgents_compliance::{CallerFilter, Filter, Report};
 use kgents_exchange::Interaction;
 use kgents_pheromone_store::Pheromones;
 use kgents_ports::principal::Principal;
@@ -91,7 +91,7 @@ pub struct Handles {
     pub subjects: Subjects,
     /// Read for the status and the `DecidersUnreachable` alert.
     pub components: ListComponents,
-    /// Read for the `CredentialsExpiring` alert.
+    /// Read for the `CredentialsExpiring` alert, and for searches by email address.
     pub api_keys: Arc<kgents_api_keys::ApiKeys>,
     /// Read for the same alert.
     pub certificates: upkeep::Certificates,
@@ -110,6 +110,12 @@ pub struct Handles {
 }
 
 impl Handles {
+    /// Returns the filter for the caller that a query names.
+    fn caller_filter(&self, name: &str) -> CallerFilter {
+        let logins = self.api_keys.addresses.verified_users(name);
+        CallerFilter::new(name, &self.context.user_prefixes()).with_logins(logins)
+    }
+
     fn waiting_approvals(&self, now_ms: u64) -> WaitingApprovals {
         let mut all = self.approvals.list(now_ms);
         all.retain(|approval| approval.status == kgents_approvals::Status::Pending);
@@ -229,6 +235,11 @@ impl Monitor {
         events::search(&self.handles, &self.follower, asker, query).await
     }
 
+    /// Returns the filter for the caller that a query names.
+    pub(crate) fn caller_filter(&self, name: &str) -> CallerFilter {
+        self.handles.caller_filter(name)
+    }
+
     /// Finds the latest `limit` matching events. With an `owner`, finds only that caller's.
     pub async fn find_events(
         &self,
@@ -237,21 +248,26 @@ impl Monitor {
         owner: Option<String>,
         limit: usize,
     ) -> Result<Found, Failure> {
-        let is_owned = move |event: &kgents_audit::AgentAuditEvent| {
+        let is_owned = move |event: &AgentAuditEvent| {
             owner
                 .as_ref()
                 .is_none_or(|owner| owner == event.attributed_caller().1)
         };
-        events::find(
-            &self.handles,
-            &self.follower,
-            asker,
-            filter,
-            is_owned,
-            0,
-            limit,
-        )
-        .await
+        self.find_wanted(asker, filter, is_owned, limit).await
+    }
+
+    /// Finds the latest `limit` events that match `filter` and `is_wanted`.
+    pub(crate) async fn find_wanted(
+        &self,
+        asker: &Principal,
+        filter: Filter,
+        is_wanted: impl Fn(&AgentAuditEvent) -> bool + Send + 'static,
+        limit: usize,
+    ) -> Result<Found, Failure> {
+        let Self {
+            handles, follower, ..
+        } = self;
+        events::find(handles, follower, asker, filter, is_wanted, 0, limit).await
     }
 
     /// Returns the calls of the request that `event` is part of, from all clusters.

@@ -36,11 +36,12 @@ impl Monitor {
         if !is_auditor {
             interaction.set_decision(mesh_decision(true));
         }
+        let handles = Arc::clone(&self.handles);
         let viewer = Viewer {
             // No call has an empty ID, so the anonymous caller sees none.
             own_only: (!is_auditor).then(|| principal.svid().to_owned()),
             trust_domain: context.trust_domain().to_owned(),
-            user_prefixes: context.user_prefixes.to_vec(),
+            caller_filter: Box::new(move |name| handles.caller_filter(name)),
             currency: self.handles.currency.clone(),
         };
         let turn = self.handles.searches.enter(principal).await?;

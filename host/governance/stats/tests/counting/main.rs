@@ -37,7 +37,7 @@ fn viewer(own: Option<&str>) -> Viewer {
     Viewer {
         own_only: own.map(|name| svid("users", name)),
         trust_domain: "mesh.local".into(),
-        user_prefixes: Vec::new(),
+        caller_filter: Box::new(|name| kgents_compliance::CallerFilter::new(name, &[])),
         currency: "EUR".into(),
     }
 }

@@ -109,7 +109,7 @@ queries! {
         end: Option<String>,
         /// The IANA time zone of dates; default UTC
         tz: Option<String>,
-        /// Only calls by this caller
+        /// Only calls by this caller, or by agents on behalf of this user
         caller: Option<String>,
         /// Only calls to this target
         target: Option<String>,

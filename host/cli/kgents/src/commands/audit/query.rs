@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufWriter;
 
+use kgents_admin::api::SearchEvents;
+use kgents_api_keys::Addresses;
 use kgents_audit::Trail;
 use kgents_audit::subjects::Subjects;
 use kgents_compliance::export::{self, Format};
 use kgents_compliance::proof::Inclusion;
 use kgents_compliance::{CallerFilter, Checkpoint, Error, Filter, Period, Trails};
-use kgents_config::folder;
 use kgents_config::run::{self, Found};
+use kgents_config::{MeshFile, folder};
+use kgents_types::admin::queries::EventQuery;
+use kgents_types::caller::{CallerId, CallerRef, display_name};
 use kgents_types::error_chain;
 use serde_json::json;
 
@@ -104,21 +108,64 @@ pub fn failure(error: Error) -> Failure {
     }
 }
 
-/// `oauth.prefix` in the mesh.yaml of the running mesh, or else of the default mesh folder.
-pub fn issuer_prefix(context: &Context) -> Option<String> {
+/// The mesh.yaml of the running mesh, or else of the default mesh folder.
+fn mesh_file(context: &Context) -> Option<MeshFile> {
     let mesh_dir = match run::find(&context.data_dir) {
         Found::Running(run) | Found::Stale(run) if context.remote.is_none() => run.mesh_dir,
         _ => None,
     };
     let mesh_dir = mesh_dir.or_else(|| context.default_mesh_dir())?;
-    Some(folder::read_mesh(&mesh_dir).ok()?.oauth?.prefix)
+    folder::read_mesh(&mesh_dir).ok()
 }
 
-fn caller_filter(name: &str, context: &Context) -> CallerFilter {
+/// `oauth.prefix` in the mesh.yaml of the running mesh, or else of the default mesh folder.
+pub fn issuer_prefix(context: &Context) -> Option<String> {
+    Some(mesh_file(context)?.oauth?.prefix)
+}
+
+/// Asks the mesh for the latest event of the user with this name, and returns her ID.
+pub async fn latest_user(name: String, context: &Context) -> Result<Option<CallerId>, Failure> {
+    let query = EventQuery {
+        caller: Some(name),
+        limit: Some(1),
+        ..EventQuery::default()
+    };
+    let mesh = context.mesh()?.with_long_timeout();
+    let found = mesh.call::<SearchEvents>("", &query).await?;
+    Ok(found.events.last().and_then(|event| {
+        let user = event.served_user().unwrap_or(&event.spec.agent);
+        CallerRef::of(&user.svid).map(CallerRef::to_id)
+    }))
+}
+
+/// The users who have logged in with this email address. A copy of a remote trail has no addresses.
+async fn logins(address: &str, context: &Context) -> Result<Vec<CallerId>, Failure> {
+    if context.remote.is_some() {
+        let user = latest_user(address.to_owned(), context).await?;
+        return Ok(Vec::from_iter(user));
+    }
+    let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
+    let mesh = mesh_file(context).unwrap_or_default();
+    let addresses = Addresses::open(&documents, mesh.trust_domain.get()).map_err(|error| {
+        let message = format!("cannot read the addresses of users: {error}");
+        Failure::new(Exit::Failed, "STATE", message)
+    })?;
+    Ok(addresses.verified_users(address))
+}
+
+fn name_filter(name: &str, context: &Context) -> CallerFilter {
     CallerFilter::new(name, issuer_prefix(context).as_deref().as_slice())
 }
 
-fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
+async fn caller_filter(name: &str, context: &Context) -> Result<CallerFilter, Failure> {
+    let filter = name_filter(name, context);
+    if !display_name(name).contains('@') {
+        return Ok(filter);
+    }
+    Ok(filter.with_logins(logins(name, context).await?))
+}
+
+async fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
     if args.subject.is_some()
         && (context.remote.is_some() || args.trails.all_clusters || !args.trails.trail.is_empty())
     {
@@ -143,20 +190,18 @@ fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
     if matches!(key, Some(None)) {
         context.output.note("this data folder has no key of that subject: it is unknown or erased, or the folder is a copy");
     }
+    let caller = match &args.caller {
+        Some(name) => Some(caller_filter(name.as_str(), context).await?),
+        None => None,
+    };
     Ok(Filter {
         subject: key.map(|key| key.map(|key| key.pseudonym()).unwrap_or_default()),
         actions: Vec::new(),
         period: Period::parse(args.start.as_deref(), args.end.as_deref(), &args.tz)
             .map_err(failure)?,
-        caller: args
-            .caller
-            .as_ref()
-            .map(|name| caller_filter(name.as_str(), context)),
+        caller,
         key: args.key.clone(),
-        target: args
-            .target
-            .as_ref()
-            .map(|name| caller_filter(name, context)),
+        target: args.target.as_ref().map(|name| name_filter(name, context)),
         tool: args.tool.clone(),
         outcome: args
             .outcome
@@ -168,7 +213,7 @@ fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
 }
 
 pub(super) async fn search(args: &SearchArgs, context: &Context) -> Result<Exit, Failure> {
-    let filter = filter(&args.filter, context)?;
+    let filter = filter(&args.filter, context).await?;
     let mut latest = BTreeMap::new();
     let mut matches = 0_usize;
     let (trails, _copies) = trails(&args.filter.trails, context).await?;
@@ -221,7 +266,7 @@ fn format_of(args: &ExportArgs) -> Result<Format, Failure> {
 
 pub(super) async fn export(args: &ExportArgs, context: &Context) -> Result<Exit, Failure> {
     let format = format_of(args)?;
-    let filter = filter(&args.filter, context)?;
+    let filter = filter(&args.filter, context).await?;
     let (trails, _copies) = trails(&args.filter.trails, context).await?;
     if args.file.as_os_str() == "-" {
         return export::write(&trails, &filter, format, BufWriter::new(std::io::stdout()))

@@ -200,7 +200,7 @@ impl Asker<'_> {
     }
 
     /// Whether the asker may list this agent, or use this model.
-    fn may_know(&self, target: &str) -> Result<bool, Failure> {
+    pub(super) fn may_know(&self, target: &str) -> Result<bool, Failure> {
         let directory = self.handles.registry.directory();
         let request = match (target.strip_prefix("model:"), directory.agent(target)) {
             (Some(model), _) => PolicyRequest::for_target(Action::Infer, model),

@@ -87,7 +87,8 @@ impl Asker<'_> {
         self.latest(from_ms, is_message).await
     }
 
-    /// The asker's last failure. An operator without one gets the last of any caller.
+    /// The last failure of the asker, or of a call that an agent made for her. An operator without
+    /// one gets the last of any caller.
     async fn last_failure(&self, from_ms: u64) -> Result<Option<AgentAuditEvent>, Failure> {
         let is_failure = |event: &AgentAuditEvent| {
             let method = Method::Admin(AdminOperation::ExplainRequest);
@@ -100,12 +101,34 @@ impl Asker<'_> {
             has_failed(event) && !is_routine && !is_lookup && event.spec.action.method != method
         };
         let svid = self.principal.shared_svid();
+        let user = svid.clone();
+        let is_by_or_for = move |event: &AgentAuditEvent| {
+            let is_for = event
+                .served_user()
+                .is_some_and(|served| served.svid == user);
+            is_failure(event) && (event.attributed_caller().1 == user || is_for && is_call(event))
+        };
         let is_own =
             move |event: &AgentAuditEvent| is_failure(event) && event.attributed_caller().1 == svid;
-        match self.latest(from_ms, is_own).await? {
+        let is_serving = self.principal.chain().is_some();
+        let found = if is_serving || !self.principal.is_identified() {
+            self.latest(from_ms, is_own).await?
+        } else {
+            match self.search(from_ms, is_by_or_for).await? {
+                Some(event) if self.is_hidden(&event)? => self.latest(from_ms, is_own).await?,
+                found => found,
+            }
+        };
+        match found {
             None if self.is_operator => self.latest(from_ms, is_failure).await,
             found => Ok(found),
         }
+    }
+
+    /// Whether the event is an agent's call to a target that the asker may not know.
+    fn is_hidden(&self, event: &AgentAuditEvent) -> Result<bool, Failure> {
+        let is_inner = event.served_user().is_some();
+        Ok(is_inner && !self.is_operator && !self.may_know(&event.spec.action.target)?)
     }
 
     /// The latest readable event that `is_wanted`, from the day of `from_ms` on.
@@ -123,6 +146,15 @@ impl Asker<'_> {
             let is_own = || super::calls::is_own(&principal, event.attributed_caller().1, origin);
             is_wanted(event) && (is_operator || is_own())
         };
+        self.search(from_ms, is_match).await
+    }
+
+    /// Like [`Self::latest`], among the events of all callers.
+    async fn search(
+        &self,
+        from_ms: u64,
+        is_match: impl Fn(&AgentAuditEvent) -> bool + Send + 'static,
+    ) -> Result<Option<AgentAuditEvent>, Failure> {
         let filter = Filter::of(Period::from_day_of(time(from_ms)));
         let found = events::find(
             self.handles,

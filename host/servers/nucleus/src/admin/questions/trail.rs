@@ -12,6 +12,9 @@ use kgents_types::{Cause, Failure, FailureKind};
 /// in the decider's memory.
 const FIELD_BYTES_MAX: usize = 512;
 
+/// Stands for the names in the calls that agents made for a user without `audit`, as in statistics.
+const ON_BEHALF: &str = "(on your behalf)";
+
 impl Admin {
     /// Returns the events, and whether they are all that match.
     pub(super) async fn readable_events(
@@ -40,7 +43,14 @@ impl Admin {
             if !is_auditor {
                 found.retain(|event| reveals_nothing(event) && is_same_origin(event, principal));
             }
-            all.extend(found.iter().map(|event| for_decider(event, principal)));
+            all.extend(found.iter().map(|event| {
+                let converted = for_decider(event, principal);
+                if is_auditor || event.attributed_caller().1 == principal.svid() {
+                    converted
+                } else {
+                    without_names(converted)
+                }
+            }));
         }
         Ok((Events { all, is_auditor }, is_complete))
     }
@@ -75,6 +85,19 @@ fn reveals_nothing(event: &AgentAuditEvent) -> bool {
     })
 }
 
+/// Keeps only the figures of a call.
+fn without_names(event: Event) -> Event {
+    Event {
+        caller: ON_BEHALF.to_owned(),
+        target: ON_BEHALF.to_owned(),
+        model: event.model.as_ref().map(|_| ON_BEHALF.to_owned()),
+        detail: None,
+        reason: None,
+        policy: String::new(),
+        ..event
+    }
+}
+
 fn for_decider(event: &AgentAuditEvent, principal: &Principal) -> Event {
     let field = |text: &str| {
         text.split_at(text.floor_char_boundary(FIELD_BYTES_MAX))
@@ -87,12 +110,13 @@ fn for_decider(event: &AgentAuditEvent, principal: &Principal) -> Event {
     let detail = action.tool.as_deref().or(action.operation.as_deref());
     let inference = event.spec.processing.inference.as_ref();
     let chain = event.metadata.chain.as_deref();
-    let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
+    let served = event.served_user();
     Event {
         name: field(&event.metadata.name),
         timestamp: field(&event.spec.timestamp),
         caller: field(caller),
-        is_own: svid == principal.svid(),
+        is_own: svid == principal.svid()
+            || served.is_some_and(|user| user.svid == principal.svid()),
         kind: field(action.kind.as_str()),
         method: field(action.method.as_str()),
         target: field(&action.target),
@@ -113,6 +137,6 @@ fn for_decider(event: &AgentAuditEvent, principal: &Principal) -> Event {
         tokens: event.spec.processing.tokens.unwrap_or(0),
         cost_micros: inference.and_then(|inference| inference.cost_micros),
         request: field(chain.map_or(&event.metadata.name, |chain| &chain.request)),
-        on_behalf_of: origin.map(|origin| field(&origin.name)),
+        on_behalf_of: served.map(|user| field(&user.name)),
     }
 }
