@@ -159,10 +159,18 @@ place of all these SpinApps. A component there runs in the nucleus, in place of 
 {{- end -}}
 {{- $_ := set $fixed "federation" $federation -}}
 {{- end -}}
+{{- if include "kgents.choosesEnforcement" . -}}
+{{- $_ := set $defaults "delegation" (dict "enforce" true) -}}
+{{- end -}}
 {{- $mesh := merge $fixed (deepCopy .Values.mesh) $defaults -}}
 {{- include "kgents.checkMeshFile" $mesh -}}
 {{- /* JSON keeps large integers, which YAML would write with an exponent. */ -}}
 {{ toPrettyJson $mesh }}
+{{- end }}
+
+{{/* Not empty if the values leave `mesh.delegation.enforce` to the chart. */}}
+{{- define "kgents.choosesEnforcement" -}}
+{{- if not (hasKey (.Values.mesh.delegation | default dict) "enforce") }}true{{ end -}}
 {{- end }}
 
 {{/* The Secret of the database; empty without one. `--reuse-values` of an older release has no `state`. */}}

@@ -19,6 +19,12 @@ data:
     {{- include "kgents.meshFile" . | nindent 4 }}
   defaults.cedar: |
     {{- .Files.Get "files/defaults.cedar" | trim | nindent 4 }}
+    {{- if include "kgents.choosesEnforcement" . }}
+
+    // A pod may use its own permits in calls that it makes for no user.
+    @id("pods-act-alone")
+    permit (principal is Agent, action == Action::"act-alone", resource);
+    {{- end }}
   reflexes.cedar: |
     {{- .Files.Get "files/reflexes.cedar" | trim | nindent 4 }}
   budget.yaml: |

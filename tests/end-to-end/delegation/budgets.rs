@@ -40,7 +40,7 @@ pub fn used(mesh: &Mesh, account: &str) -> u64 {
 }
 
 #[test]
-fn the_original_caller_pays_only_if_the_operator_says_so_and_then_once() {
+fn a_user_pays_once_for_each_token_and_her_agent_too_unless_the_operator_says_so() {
     // The planner reports 50 tokens, 20 of which it has used through the mesh.
     for (charge, expected) in [("caller", [50, 20]), ("origin", [50, 0])] {
         let (mesh, provider) = with_model(&format!("{{charge: {charge}}}"));

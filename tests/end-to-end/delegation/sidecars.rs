@@ -126,13 +126,13 @@ fn loops_and_fan_outs_end_between_sidecars_and_keep_their_cap() {
 }
 
 #[test]
-fn a_model_call_behind_two_sidecars_has_its_user_who_may_pay_for_it() {
-    for (charge, expected) in [("caller", 0), ("origin", 20)] {
+fn a_model_call_behind_two_sidecars_has_its_user_who_pays_for_it() {
+    for charge in ["caller", "origin"] {
         let (mesh, _provider) = with_model(&format!("{{enforce: true, charge: {charge}}}"));
         let [(planner, _a), _helper] = pods(&mesh, ["planner", "helper"]);
         let ada = mesh.client_of("ada");
         assert_eq!(say(&ada, "planner", "call helper model m"), "200");
-        assert_eq!(used(&mesh, "ada"), expected);
+        assert_eq!(used(&mesh, "ada"), 20);
         let holding = thread::spawn(move || say(&ada, "planner", "hold"));
         let baggage = planner.baggage(1);
         planner.release();

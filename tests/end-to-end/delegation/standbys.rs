@@ -85,7 +85,7 @@ fn a_chain_keeps_its_rights_limits_payer_and_end_across_replicas() {
         reply.json(&json!({"choices": [{"message": {"content": "hi"}}], "usage": usage}));
     });
     let yaml = format!(
-        "delegation: {{enforce: true, charge: origin}}\n\
+        "delegation: {{enforce: true}}\n\
          providers: {{p: {{url: '{}/v1', models: [m]}}}}",
         provider.url
     );

@@ -1,5 +1,5 @@
-// Written by `kgents demo`. Agents may use every agent, tool and model, but only for a
-// caller who may use it too: mesh.yaml has `delegation.enforce`.
+// Written by `kgents demo`. Agents may use every model, and every agent and tool for a
+// caller who may use it too.
 @id("agents")
 permit (principal is Agent, action in [Action::"use", Action::"infer"], resource);
 

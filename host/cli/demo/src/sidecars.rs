@@ -24,8 +24,8 @@ use kgents_cli_base::exit::Failure;
 use kgents_cli_base::output::content_of;
 use kgents_config::templates;
 
-const POLICY: &str =
-    "@id(\"agents\")\npermit (principal is Agent, action in Action::\"use\", resource);\n";
+const POLICY: &str = "@id(\"agents\")\n\
+    permit (principal is Agent, action in [Action::\"use\", Action::\"act-alone\"], resource);\n";
 const CALLS_WITHOUT_NUCLEUS: usize = 100;
 
 /// An agent and its sidecar, which is killed when this is dropped.

@@ -14,9 +14,10 @@ use crate::values::Span;
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Delegation {
-    /// If true, an agent's call is allowed only if policies permit it for both the agent and the
-    /// original caller. An agent that calls on nobody's behalf then needs the `act-alone`
-    /// permission.
+    /// If true, an agent reaches another agent or a tool only if policies permit that for the
+    /// original caller too. An agent that calls on nobody's behalf then needs the `act-alone`
+    /// permission. `kgents init` and the Helm chart set it. The original caller's `forbid` policies
+    /// apply without it.
     pub enforce: bool,
     /// Whose account pays for an agent's calls.
     pub charge: Charge,
@@ -41,10 +42,11 @@ pub struct Delegation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Charge {
-    /// The calling agent's account.
+    /// The calling agent's account, and also that of the user for whom it calls.
     #[default]
     Caller,
-    /// The original caller's account. In other clusters the agents still pay.
+    /// Only the original caller's account, also if that is an agent's. In other clusters the agents
+    /// still pay.
     Origin,
 }
 

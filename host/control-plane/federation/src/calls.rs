@@ -75,7 +75,9 @@ impl ToClusters {
             declare(call.headers(), caller);
         }
         let chain = federation.chain_for(member, caller, context.trace)?;
-        if chain.as_ref().is_some_and(|chain| chain.cap.is_some()) {
+        let hop = context.trace.hop.as_ref();
+        let has_cap = hop.is_some_and(|hop| hop.account.is_some());
+        if has_cap && chain.as_ref().is_some_and(|chain| chain.cap.is_some()) {
             // The share must stay reserved if this process crashes.
             let storing = federation.services.exchange.audit.chains_durable();
             storing.await.map_err(Failure::undelivered)?;

@@ -77,8 +77,10 @@ impl Federation {
                 data_class: caller.data_class().map(str::to_owned),
                 conversation: caller.conversation().map(str::to_owned),
             });
-        let share = trace.token.zip(hop.account.as_ref());
-        let cap = share.map(|(ticket, account)| self.reserve_share(member, ticket, account));
+        let cap = match trace.token {
+            Some(ticket) => self.reserve_share(member, ticket, caller, hop)?,
+            None => None,
+        };
         Ok(Some(Chain {
             request: hop.request.to_string(),
             parent: hop.parent.clone(),
@@ -87,7 +89,7 @@ impl Federation {
             callers: callers.collect(),
             ticket: trace.token,
             returned: hop.cluster_tickets.get(&member.name).copied(),
-            cap: cap.transpose()?,
+            cap,
             ancestors: hop.ancestors.clone(),
         }))
     }

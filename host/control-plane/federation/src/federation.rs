@@ -11,7 +11,7 @@ use kgents_audit::witness::Cosigner;
 use kgents_directory::Agent;
 use kgents_exchange::Notice;
 use kgents_peer::Peers;
-use kgents_ports::delegation::{Reserved, Token};
+use kgents_ports::delegation::Token;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Effects, PolicyRequest, Resource};
 use kgents_replication::gossip::{Digest, Id, Node, Reachability, Timing};
@@ -54,8 +54,8 @@ pub struct Settings {
     pub timing: Timing,
 }
 
-/// The shares of caps that other clusters hold, by cluster and ticket, each with the time it was sent.
-type Shares = Mutex<HashMap<(Id, Token), (Reserved, u64)>>;
+/// The shares that other clusters hold, by cluster and ticket.
+type Shares = Mutex<HashMap<(Id, Token), crate::shares::Share>>;
 
 /// This cluster's federation service.
 pub struct Federation {

@@ -3,6 +3,7 @@
 use kgents_audit::Log;
 use kgents_exchange::Exchange;
 use kgents_ports::clock::Clock;
+use kgents_records::journal::Journal;
 use kgents_registry::Registry;
 use kgents_registry::health::Health;
 use kgents_svid::Credentials;
@@ -21,6 +22,8 @@ pub struct Services {
     pub health: Arc<Health>,
     /// The audit log, for its checkpoints.
     pub log: Log,
+    /// Charges users what other clusters have spent for them.
+    pub journal: Arc<Journal>,
     /// Calls agents.
     pub upstream: Arc<UpstreamClient>,
     /// Returns the nucleus's current SVID.

@@ -49,7 +49,7 @@ pub(crate) struct Audience<'a> {
     pub has_agent: &'a dyn Fn(&str) -> bool,
     /// The reflexes that the sidecar runs.
     pub reflexes: &'a [&'a str],
-    /// Whether the sidecar decides for the original callers of its inbound calls, who can be anyone.
+    /// Whether the original callers of its inbound calls, who can be anyone, need a permit too.
     pub checks_origin: bool,
 }
 
@@ -66,7 +66,11 @@ impl Audience<'_> {
         let admits_peers = admits(&policy.principal, EntityType::Agent, |_| true)
             && policy.principal.group.as_deref().is_none_or(is_peer_group);
         let is_target = |served| admits(&policy.resource, EntityType::Agent, |name| name == served);
-        (admits_peers || self.checks_origin) && self.served.is_some_and(is_target)
+        // An original caller's `forbid`s and approvals always apply.
+        let may_restrict = ["forbid", "approval"]
+            .iter()
+            .any(|word| policy.text.contains(word));
+        (admits_peers || self.checks_origin || may_restrict) && self.served.is_some_and(is_target)
     }
 
     fn is_outbound(&self, policy: &Statement) -> bool {

@@ -2,6 +2,7 @@
 
 use kgents_ports::Reservation;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 /// A change to the ledger. Entries are stored in audit records and replayed from them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +23,9 @@ pub enum Entry {
         account: String,
         /// In millionths of the currency.
         micros: u64,
+        /// The reservation's [`Reservation::user_accounts`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        user_accounts: Vec<SmolStr>,
     },
     /// Move tokens from the mesh's free pool to an account.
     Allocate {
@@ -46,4 +50,15 @@ pub enum Entry {
         /// The time of the charge, in milliseconds since the epoch.
         charged_ms: u64,
     },
+}
+
+impl Entry {
+    /// Charges `micros` to the accounts of a reservation.
+    pub fn spend(reserved: &Reservation, micros: u64) -> Self {
+        Self::Spend {
+            account: reserved.account.to_string(),
+            micros,
+            user_accounts: reserved.user_accounts.clone(),
+        }
+    }
 }

@@ -87,6 +87,9 @@ struct Statement {
     /// The `contextId` of the request, if the signer has begun it.
     #[serde(skip_serializing_if = "Option::is_none")]
     conversation: Option<String>,
+    /// The signer's [`Principal::former_user`]. It needs no proof, because it only takes rights away.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    former_user: Option<Principal>,
     /// The SPIFFE ID that is called.
     callee: String,
     is_enforced: bool,
@@ -203,6 +206,7 @@ impl Prover {
                         .or_else(|| self.unproven_class(hop))
                         .map(str::to_owned),
                     conversation: hop.callers.last()?.conversation().map(str::to_owned),
+                    former_user: hop.callers.last()?.former_user().cloned(),
                     callee: callee.to_owned(),
                     is_enforced: hop.is_enforced,
                     signed_ms: now_ms,
@@ -299,7 +303,10 @@ impl Prover {
         }
         let home = trust_domain_of(&self.credentials.certificate.id);
         let agent = principal(id, home).ok_or(Invalid::Unproven)?;
-        let agent = agent.in_conversation(statement.conversation.as_deref());
+        let mut agent = agent.in_conversation(statement.conversation.as_deref());
+        if let Some(user) = &statement.former_user {
+            agent = agent.after_request_of(user);
+        }
         match &statement.data_class {
             Some(class) if !kgents_types::is_label(class) => Err(Invalid::Unproven),
             class => Ok(vec![

@@ -14,6 +14,17 @@ pub struct Available {
     pub cost_micros: Option<u64>,
 }
 
+impl Available {
+    /// The amounts that both have.
+    #[must_use]
+    pub fn min(self, other: Self) -> Self {
+        Self {
+            tokens: self.tokens.min(other.tokens),
+            cost_micros: self.cost_micros.into_iter().chain(other.cost_micros).min(),
+        }
+    }
+}
+
 /// The state of the paying account.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Balance {
@@ -21,6 +32,17 @@ pub struct Balance {
     pub free: Available,
     /// The amount that could be reserved if the calls in flight cost nothing.
     pub unspent: Available,
+}
+
+impl Balance {
+    /// The balance of a call to which both limits apply.
+    #[must_use]
+    pub fn min(self, other: Self) -> Self {
+        Self {
+            free: self.free.min(other.free),
+            unspent: self.unspent.min(other.unspent),
+        }
+    }
 }
 
 /// Reads the ledger, which may be in another process.

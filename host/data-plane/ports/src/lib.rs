@@ -84,6 +84,14 @@ pub trait Identity: Send + Sync {
         Ok(())
     }
 
+    /// Checks that a caller is not an agent whose card was deleted. [`Self::identify`] does that too.
+    ///
+    /// # Errors
+    /// `Unauthenticated` until the card returns.
+    fn check_agent(&self, _caller: &Principal) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// The users who were removed at or after `since_ms` and are not readmitted, each with the time.
     fn removed_users(&self, _since_ms: u64) -> Vec<(String, u64)> {
         Vec::new()
@@ -181,6 +189,12 @@ pub trait Budget: Send + Sync {
         1.0
     }
 
+    /// What is free of the limit of the user for whom `principal` calls, who may be the caller herself.
+    /// `None` if she has no limit of her own. Only the leader knows that.
+    fn user_limit(&self, _principal: &Principal, _now_ms: u64) -> Option<Available> {
+        None
+    }
+
     /// Checks that a call can be charged. `caller_event` is the event of the process that sent it.
     ///
     /// # Errors
@@ -211,6 +225,18 @@ pub struct Reservation {
     /// The tenant namespace of the consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
+    /// For an agent's call on behalf of a user: her account, and then those of its ancestors that do
+    /// not count `account` already. They are charged too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub user_accounts: Vec<SmolStr>,
+}
+
+impl Reservation {
+    /// The accounts whose limits apply, with those of their ancestors: the user's first.
+    pub fn accounts(&self) -> impl Iterator<Item = &str> {
+        let user = self.user_accounts.first();
+        user.into_iter().chain([&self.account]).map(SmolStr::as_str)
+    }
 }
 
 fn is_zero(value: &u64) -> bool {

@@ -130,11 +130,9 @@ impl Budget for Outbound {
             .map(|_| who.entity().to_owned())
             .unwrap_or_default();
         Reservation {
-            cost_micros: 0,
-            namespace: None,
             account: account.into(),
-            consumer: Default::default(),
             tokens: agent.reserve_tokens(),
+            ..Reservation::default()
         }
     }
 

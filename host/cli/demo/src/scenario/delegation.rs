@@ -24,7 +24,7 @@ const REQUEST: &str = "refund order 1042";
 pub async fn prepare(folder: &Folder) -> Result<AgentServer, Failure> {
     let services = refunds::open(folder.data()).await.map_err(failed)?;
     let provider = json!({"url": format!("{}v1", services.url()), "models": [refunds::MODEL]});
-    let settings = templates::MESH_YAML.replace("  enforce: false", "  enforce: true");
+    let settings = templates::MESH_YAML;
     let settings = format!("{settings}\nproviders:\n  stand-in: {provider}\n");
     templates::put(&folder.mesh().join(MESH_FILE), &settings)
         .and_then(|()| templates::put(&folder.mesh().join("policies/refunds.cedar"), POLICIES))

@@ -72,11 +72,10 @@ audit:
 owners:
   retention: 30d
 
-# When agents call agents. `enforce: true` requires the original caller's permission too,
-# and `charge: origin` makes that caller's account pay.
+# An agent reaches another agent or a tool for a user only if she may use that too.
+# Her `forbid` policies and her budget apply whatever this says.
 delegation:
-  enforce: false
-  charge: caller
+  enforce: true
 
 # The reservation mode for language model calls. With `estimate`, calls in flight
 # can overrun a limit. The default, `worst-case`, is a hard ceiling, but refuses long
@@ -99,8 +98,8 @@ history:
   bytes: 268435456
   text: false
 
-# The maximum request body size in bytes, and the most tokens that an agent may report
-# for one call.
+# The maximum request body size in bytes, and the most tokens that an agent that has
+# registered itself may report for one call.
 limits:
   body: 4194304
   claim_tokens: 100000

@@ -4,8 +4,9 @@ use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Intent, Record};
 use kgents_budget::Entry;
 use kgents_directory::Agent;
+use kgents_ports::delegation::Amount;
 use kgents_ports::principal::Principal;
-use kgents_ports::{Audit, Balance, Effects, LogPosition, Reservation};
+use kgents_ports::{Audit, Available, Balance, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
 use smol_str::SmolStr;
 
@@ -117,6 +118,32 @@ impl Journal {
         let record = Record::outcome(event, carried);
         state.append_call(&self.log, record, &effects)
     }
+
+    /// Charges a user what another cluster has spent for her, also past her limit, and appends `event`.
+    ///
+    /// # Errors
+    /// `Unavailable` if the record cannot be appended. The usage is then charged only in memory.
+    pub fn charge_reported(
+        &self,
+        user: &Principal,
+        used: Amount,
+        event: AgentAuditEvent,
+    ) -> Result<LogPosition, Failure> {
+        let at_ms = self.clock.now_ms();
+        let mut state = self.state.lock();
+        let reserved = state.ledger.quote(user, at_ms);
+        let spend = Entry::spend(&reserved, used.cost_micros);
+        let used = used.tokens;
+        let effects = RecordEffects {
+            at_ms,
+            ledger: vec![Entry::Settle { reserved, used }, spend],
+            ..RecordEffects::default()
+        };
+        for entry in &effects.ledger {
+            state.ledger.replay(entry, at_ms);
+        }
+        state.append(&self.log, Record::outcome(event, effects.raw()))
+    }
 }
 
 impl Audit for Journal {
@@ -191,18 +218,33 @@ impl kgents_ports::Accounts for Journal {
         now_ms: u64,
     ) -> BoxFuture<'a, Result<(Reservation, Balance), Failure>> {
         let empty = self.payer(principal);
-        let balance = Balance {
-            free: self.ledger(|ledger| ledger.available(&empty.account, now_ms)),
-            unspent: self.available_after_calls(&empty.account, now_ms),
+        let of = |account: &str| Balance {
+            free: self.ledger(|ledger| ledger.available(account, now_ms)),
+            unspent: self.available_after_calls(account, now_ms),
         };
+        let own = of(&empty.account);
+        let balance = empty
+            .user_accounts
+            .first()
+            .map_or(own, |user| own.min(of(user)));
         Box::pin(std::future::ready(Ok((empty, balance))))
     }
 }
 
 impl kgents_ports::Budget for Journal {
     fn share_left(&self, principal: &Principal, now_ms: u64) -> f64 {
-        let account = self.payer(principal).account;
-        self.ledger(|ledger| ledger.share_left(&account, now_ms))
+        let empty = self.payer(principal);
+        self.ledger(|ledger| {
+            let shares = empty
+                .accounts()
+                .map(|account| ledger.share_left(account, now_ms));
+            shares.fold(1.0, f64::min)
+        })
+    }
+
+    fn user_limit(&self, principal: &Principal, now_ms: u64) -> Option<Available> {
+        principal.charged_user()?;
+        self.ledger(|ledger| Some(ledger.available(&ledger.user_account_of(principal)?, now_ms)))
     }
 
     fn quote(&self, principal: &Principal, agent: &Agent) -> Reservation {

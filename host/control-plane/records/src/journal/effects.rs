@@ -138,11 +138,12 @@ fn plain_json(at_ms: u64, entry: &Entry) -> Option<Box<RawValue>> {
         tokens,
         cost_micros: 0,
         namespace: None,
+        user_accounts,
     } = reserved
     else {
         return None;
     };
-    if needs_escaping(account) || needs_escaping(consumer) {
+    if !user_accounts.is_empty() || needs_escaping(account) || needs_escaping(consumer) {
         return None;
     }
     #[rustfmt::skip]
@@ -182,6 +183,10 @@ mod tests {
             },
             Reservation {
                 namespace: Some("team".into()),
+                ..plain.clone()
+            },
+            Reservation {
+                user_accounts: vec!["ada".into()],
                 ..plain.clone()
             },
             plain,

@@ -145,6 +145,16 @@ impl Account {
         self.state.lock().used
     }
 
+    /// Takes back used tokens that another cluster charges too.
+    pub fn refund(&self, tokens: u64) {
+        let mut state = self.state.lock();
+        state.used.tokens = state.used.tokens.saturating_sub(tokens);
+        state.version += 1;
+        if let Some(parent) = &self.parent {
+            parent.refund(tokens);
+        }
+    }
+
     /// Whether `amount` would fit once the calls at `depth` and below have ended at no charge. The
     /// calls above may be waiting for this one, so their reservations stay.
     pub fn may_fit(&self, amount: Amount, depth: u32) -> bool {
@@ -261,7 +271,10 @@ fn check(wanted: Amount, free: Amount) -> Result<(), Failure> {
     };
     let message = format!("the cap of this request has {what}");
     Err(Failure::new(FailureKind::BudgetExhausted, message)
-        .hint("raise the header `x-kgents-cap` of the first call, or `delegation.cap` in mesh.yaml")
+        .hint(
+            "raise the header `x-kgents-cap` of the first call, or `delegation.cap` in mesh.yaml; for a \
+             user of another cluster, also her budget there",
+        )
         .fact("cap", part))
 }
 

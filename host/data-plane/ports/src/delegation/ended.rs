@@ -1,7 +1,8 @@
 //! The cached facts of a call whose token is no longer valid.
 
 use super::Hop;
-use crate::principal::Declarations;
+use crate::principal::{Declarations, Principal};
+use kgents_types::caller::PrincipalKind;
 
 /// Why a token gives no rights.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +29,10 @@ pub struct Ended {
     pub depth: u32,
     /// The data classes and the subject of its request.
     pub declarations: Declarations,
+    /// The user for whom it was made, whose `forbid`s still apply.
+    pub user: Option<Principal>,
+    /// Its [`Hop::has_user_limit`].
+    pub has_user_limit: bool,
     /// Why it has ended.
     pub end: End,
 }
@@ -35,7 +40,16 @@ pub struct Ended {
 impl Ended {
     /// The facts of `hop` that outlast it.
     pub fn of(hop: &Hop, end: End) -> Self {
+        let user = hop.origin().and_then(|origin| match origin.kind() {
+            PrincipalKind::User => Some(origin),
+            _ => origin.former_user(),
+        });
         Self {
+            user: user.map(|user| match user.subject() {
+                Some(_) => user.without_subject(),
+                None => user.clone(),
+            }),
+            has_user_limit: hop.has_user_limit,
             request: hop.request.to_string(),
             event: hop.event.to_string(),
             depth: hop.depth,

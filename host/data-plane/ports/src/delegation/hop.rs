@@ -56,6 +56,9 @@ pub struct Hop {
     /// The request's cap, if it has one.
     #[serde(skip)]
     pub account: Option<Arc<Account>>,
+    /// Whether the original caller is a user with a limit of her own.
+    #[serde(skip)]
+    pub has_user_limit: bool,
     /// The original caller's token, if it is from the OAuth issuer. It leaves the nucleus and its
     /// replicas only for token exchange.
     #[serde(skip)]
@@ -127,12 +130,13 @@ impl Hop {
         first.filter(|caller| caller.kind() == PrincipalKind::Agent)
     }
 
-    /// Whether it has a cap or a data subject. Neither is passed to a sidecar.
+    /// Whether it has a cap, a user's limit or a data subject. Such a chain is not passed to a sidecar,
+    /// so the nucleus sees all its calls.
     pub fn is_private(&self) -> bool {
-        self.account.is_some() || self.subject().is_some()
+        self.account.is_some() || self.has_user_limit || self.subject().is_some()
     }
 
-    /// Whether it has a cap, a data subject or a data class.
+    /// Whether it has a cap, a user's limit, a data subject or a data class.
     pub fn is_restricted(&self) -> bool {
         self.is_private() || self.callers.iter().any(|it| it.data_class().is_some())
     }
@@ -170,8 +174,7 @@ impl Invalid {
             Self::Changed => "pass on the `baggage` header of the call being served, unchanged",
             Self::Ended => {
                 "a chain ends with its call or task, and that of a call without a task also when the \
-                 mesh restarts; have the original caller send the request again. For work after the \
-                 answer, the agent needs `act-alone`"
+                 mesh restarts; have the original caller send the request again"
             }
             Self::Foreign => {
                 "call with the identity of the agent that received it, which has its card's name"

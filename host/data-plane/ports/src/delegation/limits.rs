@@ -1,6 +1,7 @@
 //! The operator's settings, and the limits that stop loops. Pure.
 
 use kgents_directory::Agent;
+use kgents_types::caller::PrincipalKind;
 use kgents_types::{Failure, FailureKind};
 use serde::{Deserialize, Serialize};
 
@@ -10,9 +11,9 @@ use super::{Amount, Hop};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
-    /// Whether every call needs the original caller's permission too.
+    /// Whether every call of an agent or tool needs a permit of the original caller too.
     pub is_enforced: bool,
-    /// Whether the original caller's account pays for all calls of its request.
+    /// Whether only the original caller's account pays for the calls of its request.
     pub charges_origin: bool,
     /// The cap of every request.
     pub cap: Option<Amount>,
@@ -44,6 +45,12 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// Whether an original caller of this kind pays for the model calls of her request. An agent's
+    /// report includes those calls, so they are then subtracted from it.
+    pub fn charges_model_calls_to(&self, origin: PrincipalKind) -> bool {
+        self.charges_origin || origin == PrincipalKind::User
+    }
+
     /// Fails if calling `agent` would make the chain too deep, or enter that agent too often.
     pub fn check_chain(&self, hop: &Hop, agent: &Agent) -> Result<(), Failure> {
         let name = &agent.name;

@@ -168,11 +168,8 @@ impl OpenCalls {
         }
         drop(table);
         let hop = call.current_hop();
-        let flags = token.flags();
         let end = self.end_of(&hop).unwrap_or(end);
-        if hop.depth > 0 || end != End::Finished || flags.is_strict || hop.is_restricted() {
-            self.ended.insert(token, Ended::of(&hop, end));
-        }
+        self.ended.insert(token, Ended::of(&hop, end));
     }
 
     /// Changes the restrictions of a call, and has it stored again.

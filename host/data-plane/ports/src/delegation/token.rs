@@ -28,7 +28,7 @@ pub struct Flags {
     pub is_strict: bool,
     /// The nucleus issued it, so a sidecar relays the call.
     pub is_from_nucleus: bool,
-    /// Its request has a cap, a data class or a subject, so the call must be refused.
+    /// Its request has a cap, a user's limit, a data class or a subject, so the call must be refused.
     pub is_restricted: bool,
     /// The sidecar that issued it knows that its call has finished.
     pub is_finished: bool,

@@ -17,18 +17,18 @@ pub struct Chain {
     pub origin: Principal,
     /// The agents since, in order. The last one makes this call.
     pub via: Vec<Principal>,
-    /// When the original caller needs permission too.
+    /// When the original caller needs a permit too.
     pub check: OriginCheck,
 }
 
-/// When a call needs the original caller's permission too.
+/// When a call needs a permit of the original caller too. Her `forbid`s apply without that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OriginCheck {
     /// For every target.
     Always,
     /// For agents whose card asks for it.
     IfLabelled,
-    /// Never in this process. The caller's sidecar lacks other callers' policies.
+    /// This process checks neither. The caller's sidecar lacks other callers' policies.
     Elsewhere,
 }
 
@@ -69,6 +69,34 @@ impl Principal {
             policy_key,
             ..Arc::unwrap_or_clone(self.0)
         }))
+    }
+
+    /// The same agent, in work that goes on outside the chain of a request of `user`. Her `forbid`s
+    /// still apply, but she lends it nothing.
+    #[must_use]
+    pub fn after_request_of(self, user: &Self) -> Self {
+        let policy_key = Some(format!("{} after {}", self.policy_key(), user.policy_key()));
+        Self(Arc::new(Facts {
+            former_user: Some(user.without_subject()),
+            policy_key,
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// The user of [`Self::after_request_of`], for the agent that has begun this call's request.
+    pub fn former_user(&self) -> Option<&Self> {
+        self.origin().0.former_user.as_ref()
+    }
+
+    /// The user whose limit this call counts towards in this cluster: the caller, or the original
+    /// caller. A request that has left her cluster is charged by the other cluster's report instead.
+    pub fn charged_user(&self) -> Option<&Self> {
+        let origin = self.origin();
+        let via = self.chain().into_iter().flat_map(|chain| &chain.via);
+        let is_at_home = via
+            .chain([origin])
+            .all(|caller| caller.home_cluster().is_none());
+        (origin.kind() == PrincipalKind::User && is_at_home).then_some(origin)
     }
 
     /// The same caller without its data subject, which must not be stored as text.
@@ -151,6 +179,18 @@ impl Principal {
                 ..Facts::clone(&origin.0)
             }))
         })
+    }
+
+    /// Like [`Self::as_origin`] for [`Self::former_user`], as if her chain had gone on.
+    pub fn as_former_user(&self) -> Option<Self> {
+        let mut earlier = vec![self.former_user()?.clone()];
+        if let Some(chain) = self.chain() {
+            earlier.push(chain.origin.clone());
+            earlier.extend(chain.via.iter().cloned());
+            earlier.pop();
+        }
+        let acting = self.clone().acting_for(&earlier, OriginCheck::IfLabelled);
+        acting.as_origin()
     }
 
     /// The data classes that callers in the chain have declared besides [`Self::data_class`].

@@ -25,6 +25,31 @@ pub const UNKNOWN_GROUPS_HINT: &str = "the user's token does not list her groups
     `forbid` applies and no group's `permit` does; have the issuer put them into the token: request \
     the scope `groups`, or above Entra's 200 send only the groups assigned to the application";
 
+/// After a prefix, the group of a user of an issuer at which anyone can get an account. No permit for
+/// `everyone` applies to her.
+pub const PUBLIC_ACCOUNT: &str = "(public)";
+
+/// An email address that a user's issuer has given for her.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Address {
+    /// Its `address_key` from the `caller` crate. Chains are stored in the audit log, so not the text.
+    pub key: String,
+    /// How sure it is that the address is hers.
+    pub proof: AddressProof,
+}
+
+/// How sure it is that an address is a user's, surest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AddressProof {
+    /// It is her login name, or she was the first for whom the issuer verified it.
+    Verified,
+    /// Her token has it, and she may have chosen it.
+    Claimed,
+    /// The issuer says that it has not verified it.
+    Unverified,
+}
+
 /// A verified caller. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal(Arc<Facts>);
@@ -50,6 +75,9 @@ struct Facts {
     entity: String,
     trust_domain: String,
     groups: Vec<String>,
+    /// The email addresses that the issuer has given for a user.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    addresses: Vec<Address>,
     namespace: Option<String>,
     visiting: Option<HomeCluster>,
     data_class: Option<String>,
@@ -60,6 +88,9 @@ struct Facts {
     /// The `contextId` of the request that this caller has begun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     conversation: Option<String>,
+    /// The user whose chain this agent has presented, although the chain gave it no rights.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    former_user: Option<Principal>,
     api_key: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_oauth_token: bool,
@@ -79,12 +110,14 @@ impl Facts {
             entity: String::new(),
             trust_domain: trust_domain.to_owned(),
             groups: Vec::new(),
+            addresses: Vec::new(),
             namespace: None,
             visiting: None,
             data_class: None,
             other_data_classes: Vec::new(),
             subject: None,
             conversation: None,
+            former_user: None,
             api_key: None,
             has_oauth_token: false,
             policy_key: None,
@@ -148,6 +181,35 @@ impl Principal {
             policy_key,
             ..Arc::unwrap_or_clone(self.0)
         }))
+    }
+
+    /// The same user with these email addresses. Call it after [`Self::in_groups`].
+    #[must_use]
+    pub fn with_addresses(self, addresses: Vec<Address>) -> Self {
+        if addresses.is_empty() {
+            return self;
+        }
+        let mut policy_key = self.policy_key().to_owned();
+        for address in &addresses {
+            let is_verified = address.proof == AddressProof::Verified;
+            policy_key.extend([if is_verified { " +" } else { " ?" }, address.key.as_str()]);
+        }
+        Self(Arc::new(Facts {
+            addresses,
+            policy_key: Some(policy_key),
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// The email addresses that her issuer has given for her, surest first.
+    pub fn addresses(&self) -> &[Address] {
+        &self.0.addresses
+    }
+
+    /// Whether it is a user of a public issuer; see [`PUBLIC_ACCOUNT`].
+    pub fn has_public_account(&self) -> bool {
+        let mut groups = self.groups().iter();
+        groups.any(|group| group.ends_with(PUBLIC_ACCOUNT))
     }
 
     /// The same caller as a pod or reflex of this Kubernetes namespace.

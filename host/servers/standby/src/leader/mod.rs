@@ -9,13 +9,16 @@ use futures_util::future::{BoxFuture, FutureExt as _, join_all};
 use http::{Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
+use kgents_audit::AgentAuditEvent;
 use kgents_listener::http_handler::peers::{Routes, STANDBY_PATH};
 use kgents_listener::http_handler::{Body, HttpHandler, text};
 use kgents_ports::ownership::{Holder, TaskOwner};
+use kgents_ports::principal::Principal;
 use kgents_ports::{Accounts as _, Audit as _, LogPosition, Reservation, RouteRequest, Rule};
 use kgents_ports::{blocking, bug};
 use kgents_records::journal::{Known, Origin};
 use kgents_replication::Cursor;
+use kgents_types::caller::{CallerRef, PrincipalKind};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -328,6 +331,9 @@ impl Leader {
             (Known::Appended(position), _) => return Ok(position.map_or(pending, Pending::Record)),
             (_, None) => return Ok(pending),
             (_, Some(Record::Intent(intent, reserve))) => {
+                if let Some((caller, _)) = &reserve {
+                    self.check_user_limit(caller, &intent.target)?;
+                }
                 // No limit applies to the call, but a later one may be a share of this traffic.
                 if let Some((caller, _)) = &reserve
                     && catalog.directory().agent(&intent.target).is_some()
@@ -349,13 +355,47 @@ impl Leader {
                 journal.intend_for(origin, intent, Some(reserve))
             }
             (_, Some(Record::Outcome(event, mut effects))) => {
-                if self.sources.exchange.delegation.settings.charges_origin {
+                if self.has_paid_for_model_calls(&event) {
                     effects.used = self.beyond_model_tokens(&origin.standby, &event, effects.used);
                 }
                 journal.conclude_for(origin, *event, effects)
             }
         };
         appended.map(Pending::Record).map_err(Verdict::Failed)
+    }
+
+    /// Has the standby forward a limited user's call to a sidecar. The standby would give that sidecar
+    /// the chain, and the direct calls that follow would not count towards her limit.
+    fn check_user_limit(&self, caller: &Principal, target: &str) -> Result<(), Verdict> {
+        let journal = &self.sources.journal;
+        let has_limit = journal.ledger(|ledger| ledger.user_account_of(caller).is_some());
+        if !has_limit || !self.sources.sidecars.endpoints().contains_key(target) {
+            return Ok(());
+        }
+        debug!(
+            agent = target,
+            "refusing a standby's call: its user has a limit"
+        );
+        // A standby forwards a call that is refused in this way.
+        let message = "only the leader sends this user's calls to a sidecar";
+        Err(Verdict::Failed(Failure::new(
+            FailureKind::BudgetExhausted,
+            message,
+        )))
+    }
+
+    /// Whether the original caller of a call has been charged for its agent's model calls.
+    fn has_paid_for_model_calls(&self, event: &AgentAuditEvent) -> bool {
+        let chain = event.metadata.chain.as_ref();
+        let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
+        let origin = CallerRef::of(&origin.unwrap_or(&event.spec.agent).svid);
+        // The anonymous user has no ID.
+        let kind = origin.map_or(PrincipalKind::User, |origin| origin.kind());
+        self.sources
+            .exchange
+            .delegation
+            .settings
+            .charges_model_calls_to(kind)
     }
 
     /// Fails unless the leader would decide a call as the standby has.

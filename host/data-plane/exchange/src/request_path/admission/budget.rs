@@ -61,7 +61,8 @@ pub struct Reserver<'a> {
 }
 
 impl Reserver<'_> {
-    /// The caller whose account pays. Callers from other clusters have none here.
+    /// The caller whose account pays. Callers from other clusters have none here. The ledger adds the
+    /// account of the user for whom that caller acts.
     pub fn payer<'p>(&self, principal: &'p Principal) -> &'p Principal {
         let origin = principal.origin();
         if self.charges_origin() && origin.home_cluster().is_none() {
@@ -71,7 +72,7 @@ impl Reserver<'_> {
         }
     }
 
-    /// Whether the original caller pays for the calls that agents make for her.
+    /// Whether only the original caller pays for the calls that agents make for her.
     pub fn charges_origin(&self) -> bool {
         self.settings.charges_origin
     }

@@ -1,13 +1,13 @@
 //! Applies the rules of delegation to a call that would set an agent, a tool or a model to work.
 //! Lists and reads of tasks are exempt, so an agent can start up and clean up without a user.
 
-use super::policy::Authorizer;
+use super::policy::{Authorizer, Granted, grant_command};
 use crate::request_path::arrival::follow_up;
 use crate::request_path::{AuditContext, Presented, Refusal};
 use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
 use kgents_ports::delegation::{CallGuard, Callee, Delegation, End, Flags, Hop, Invalid, Role};
-use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource, bug};
+use kgents_ports::{Action, DependsOn, PolicyDecision, PolicyRequest, Resource, bug};
 use kgents_types::audit::ActionType;
 use kgents_types::{Call, Failure, FailureKind};
 
@@ -19,6 +19,8 @@ pub(super) struct Link<'a> {
     target: &'a str,
     /// The target, unless it is a model.
     agent: Option<&'a Agent>,
+    /// The decision that permits the call.
+    permit: Option<&'a PolicyDecision>,
 }
 
 impl<'a> Link<'a> {
@@ -29,6 +31,7 @@ impl<'a> Link<'a> {
             presented: &context.caller.presented,
             target: &context.action.target,
             agent,
+            permit: context.decision.judgement.as_ref(),
         })
     }
 
@@ -76,7 +79,16 @@ pub(super) fn check(
         return Err(ended(end));
     }
     if needs_act_alone(link.presented, link.is_enforced(delegation))? {
-        check_lone_agent(authorizer, link).map_err(|_| invalid_chain(Invalid::Ended))?;
+        check_lone_agent(authorizer, link).map_err(|lone| {
+            let failure = Invalid::Ended.failure();
+            let hints = [failure.hint.clone(), lone.failure.hint];
+            let hint = hints
+                .into_iter()
+                .flatten()
+                .collect::<Vec<_>>()
+                .join(". Or ");
+            Refusal::by_rule("invalid-chain", failure.hint(hint))
+        })?;
     }
     Ok(())
 }
@@ -116,6 +128,10 @@ fn check_lone_agent(authorizer: Authorizer<'_>, link: &Link<'_>) -> Result<(), R
     let Some(lone) = link.hop.lone_agent() else {
         return Ok(());
     };
+    // A model call needs no permit of the earlier callers.
+    if link.agent.is_none() && link.hop.callers.last() != Some(lone) {
+        return Ok(());
+    }
     let resource = link.agent.map_or(Resource::Mesh, Resource::Agent);
     let request = PolicyRequest::new(Action::ActAlone, resource);
     let decision = authorizer.evaluate_all(lone, &[request])?.pop();
@@ -126,9 +142,21 @@ fn check_lone_agent(authorizer: Authorizer<'_>, link: &Link<'_>) -> Result<(), R
     let name = lone.display_name();
     let target = link.target;
     let message = format!("`{name}` may not use `{target}` without a caller to act for");
+    // A grant would lift a policy's conditions on tools or on acting alone.
+    let has_conditions = !decision.checked.is_empty()
+        || !decision.conditional_permits.is_empty()
+        || link
+            .permit
+            .is_some_and(|permit| permit.depends_on != DependsOn::Agent);
+    let remedy = if has_conditions {
+        "permit it `act-alone` in a policy".to_owned()
+    } else {
+        let granted = link.agent.map_or(Granted::Model, |_| Granted::Agent);
+        format!("run `{}`", grant_command(lone, granted, target))
+    };
     let failure = Failure::new(FailureKind::Denied, message).hint(format!(
-        "have `{name}` pass on the `baggage` header of the call that it serves, or permit it \
-             `act-alone` in a policy"
+        "have `{name}` pass on the `baggage` header of the call that it serves; for work of its own, \
+         {remedy}"
     ));
     let failure = failure.fact(kgents_types::cause::ACTION, Action::ActAlone.name());
     Err(Refusal::new(decision, failure))
@@ -178,6 +206,14 @@ fn needs_act_alone(presented: &Presented, is_enforced: bool) -> Result<bool, Ref
     let flags = presented.token.map(|token| token.flags());
     // The call would escape restrictions that this process no longer knows.
     if end.is_none() && flags.is_some_and(|flags| flags.is_restricted) {
+        return Err(invalid_chain(invalid));
+    }
+    // The user's request is still open, so the call would escape her limit.
+    let has_user_limit = presented
+        .ended
+        .as_ref()
+        .is_some_and(|ended| ended.has_user_limit);
+    if has_user_limit && invalid != Invalid::Ended {
         return Err(invalid_chain(invalid));
     }
     if !is_enforced && !flags.is_some_and(|flags| flags.is_strict) {

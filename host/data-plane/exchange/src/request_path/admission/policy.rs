@@ -4,6 +4,7 @@ use crate::request_path::{AuditContext, Refusal};
 use kgents_directory::{Agent, unknown};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Catalog, Policy, PolicyDecision, PolicyRequest, Resource, bug};
+use kgents_types::caller::{PrincipalKind, shell_word};
 use kgents_types::cause::ACTION;
 use kgents_types::{Failure, FailureKind, Target};
 use std::sync::Arc;
@@ -39,7 +40,7 @@ impl Authorizer<'_> {
             [Action::List, action].map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
         let [list, decision] = self.evaluate(context, principal, requests)?;
         if !list.allowed {
-            return Err(Refusal::hiding(list, &agent.name));
+            return Err(unlisted(list, principal, &agent.name));
         }
         unless_denied(decision, principal, action, &agent.name)
     }
@@ -60,7 +61,7 @@ impl Authorizer<'_> {
         let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
         match self.evaluate(context, principal, [request])? {
             [decision] if decision.allowed => Ok((Arc::clone(agent), decision)),
-            [decision] => Err(Refusal::hiding(decision, name)),
+            [decision] => Err(unlisted(decision, principal, name)),
         }
     }
 
@@ -91,6 +92,42 @@ impl Authorizer<'_> {
     pub(crate) fn has_tool_rules(self) -> bool {
         self.0.has_tool_rules()
     }
+}
+
+/// Refuses a caller that may not list `agent`, which it then takes for unknown. An agent that is refused
+/// only for its user knows the target, and learns the reason.
+fn unlisted(decision: PolicyDecision, principal: &Principal, agent: &str) -> Refusal {
+    if !decision.denies_origin {
+        return Refusal::hiding(decision, agent);
+    }
+    let mut failure = denied(principal, Action::List, agent, Some(&decision));
+    let user = denied_caller(principal, Some(&decision));
+    failure.message = format!("{user} may not use `{agent}`");
+    Refusal::new(decision, failure)
+}
+
+/// The kind of target that a grant opens.
+#[derive(Clone, Copy)]
+pub(crate) enum Granted {
+    Agent,
+    Model,
+}
+
+/// The command that gives `caller` access to `target`.
+pub(crate) fn grant_command(caller: &Principal, granted: Granted, target: &str) -> String {
+    let caller = match (caller.home_cluster(), caller.kind()) {
+        (Some(home), _) => format!("--group cluster.{}", home.name),
+        (None, PrincipalKind::Agent) => format!("--calling-agent {}", shell_word(caller.name())),
+        (None, _) => format!("--user {}", shell_word(&caller.display_name())),
+    };
+    let option = match granted {
+        Granted::Agent => "--agent",
+        Granted::Model => "--model",
+    };
+    format!(
+        "kgents access grant {caller} {option} {}",
+        shell_word(target)
+    )
 }
 
 /// Returns a decision that allows, and turns any other into a refusal.
@@ -126,17 +163,45 @@ pub fn denied(
             decision.policy
         ));
     }
-    match action {
-        Action::List | Action::Route | Action::Invoke | Action::Infer => failure
-            .hint("add a policy in policies/ that permits it; kgents access grant writes one"),
-        _ => failure.hint("add a policy in policies/ that permits it"),
+    if let Some(hint) = decision.and_then(PolicyDecision::condition_hint) {
+        return failure.hint(hint);
+    }
+    let granted = match action {
+        Action::List | Action::Route | Action::Invoke => Granted::Agent,
+        Action::Infer => Granted::Model,
+        _ => return failure.hint("add a policy in policies/ that permits it"),
+    };
+    let caller = subject_of(principal, decision);
+    // A grant would lift the condition of a policy that is in scope.
+    if caller.is_identified() && decision.is_some_and(|decision| decision.checked.is_empty()) {
+        let command = grant_command(caller, granted, resource_name);
+        failure.hint(format!(
+            "no policy permits it; an operator can run `{command}`"
+        ))
+    } else {
+        failure.hint(ASK_WHY)
+    }
+}
+
+/// The hint of a denial whose remedy depends on the policies' conditions.
+pub(crate) const ASK_WHY: &str =
+    "no policy permits it; `kgents why` shows an operator which grant or condition is missing";
+
+/// The caller that a decision denies: `principal`, or the one for whom it works.
+fn subject_of<'a>(principal: &'a Principal, decision: Option<&PolicyDecision>) -> &'a Principal {
+    match decision.filter(|decision| decision.denies_origin) {
+        Some(decision) if decision.is_forbidden() => {
+            principal.former_user().unwrap_or(principal.origin())
+        }
+        Some(_) => principal.origin(),
+        None => principal,
     }
 }
 
 /// Names the caller that a decision denies, as the subject of a sentence.
 pub(crate) fn denied_caller(principal: &Principal, decision: Option<&PolicyDecision>) -> String {
     let name = principal.display_name();
-    let origin = principal.origin().display_name();
+    let origin = subject_of(principal, decision).display_name();
     if decision.is_some_and(|decision| decision.denies_origin) {
         format!("`{origin}`, on whose behalf `{name}` calls,")
     } else {

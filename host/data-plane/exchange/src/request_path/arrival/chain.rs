@@ -1,8 +1,8 @@
 //! Finds the chain of callers that a call continues.
 //!
 //! A chain that is not valid gives no rights. Unless it is damaged, the call goes on as the agent's
-//! own, with the chain's data class and subject, and `admission` refuses it where that is not allowed.
-//! So agents that propagate `baggage` past the end of a call keep working.
+//! own, with the chain's data class and subject and under its user's `forbid`s, and `admission` refuses it
+//! where that is not allowed. So agents that propagate `baggage` past the end of a call keep working.
 
 use crate::request_path::{AuditContext, Exchange};
 use std::sync::Arc;

@@ -86,7 +86,14 @@ pub(super) fn inherit(
     presented: &mut Presented,
 ) -> (Principal, Option<Box<Call>>) {
     let had_class = principal.data_class().is_some();
-    let principal = principal.inheriting(&presented.inherited);
+    let mut principal = principal.inheriting(&presented.inherited);
+    if let Some(user) = presented
+        .ended
+        .as_ref()
+        .and_then(|ended| ended.user.as_ref())
+    {
+        principal = principal.after_request_of(user);
+    }
     // A header has room for one class.
     presented.needs_nucleus |= principal.data_classes().nth(1).is_some();
     let is_added = !had_class && role == Role::Outbound;

@@ -103,7 +103,11 @@ impl Exchange {
     /// Authenticates the caller by its connection's certificate, or else by its token.
     pub fn identify(&self, peer: Option<&Peer>, token: Option<&str>) -> Result<Principal, Failure> {
         match peer {
-            Some(peer) => peer.revocation.check().map(|()| peer.who.clone()),
+            Some(peer) => {
+                peer.revocation.check()?;
+                self.identity.check_agent(&peer.who)?;
+                Ok(peer.who.clone())
+            }
             None => self.identity.identify(token, self.clock.now_ms()),
         }
     }
@@ -188,6 +192,10 @@ impl Exchange {
             call,
         );
         let principal = chain::acting(&self.delegation, caller.clone(), &hop);
+        hop.has_user_limit = self
+            .budget
+            .user_limit(&principal, self.clock.now_ms())
+            .is_some();
         hop.has_own_references = self.delegation.role == Role::Outbound
             && owner::has_own_references(&*self.catalog, &principal, call);
         let mut interaction = self.begin(&principal, call, &hop);

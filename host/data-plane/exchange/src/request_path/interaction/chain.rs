@@ -1,6 +1,6 @@
 //! Ends a call's part in its chain, and collects the changes of its request for its audit records.
 
-use kgents_ports::delegation::{AccountRecord, Amount, CallGuard, CallRecord, Role};
+use kgents_ports::delegation::{Account, AccountRecord, Amount, CallGuard, CallRecord, Role};
 use kgents_types::Failure;
 use std::sync::Arc;
 
@@ -97,16 +97,27 @@ impl Interaction {
                 tokens,
                 cost_micros,
             });
+        } else if let Some(share) = self.share_of_other_cluster() {
+            // That cluster charges the whole report.
+            share.refund(used - tokens);
         }
         // Without a call of its own under the cap, it may still have a task that counts there.
         if self.context.decision.reserved_tokens.is_some() || self.chain_effects.call.is_some() {
             self.chain_effects.accounts = self.accounts();
         }
-        if self.exchange.delegation.settings.charges_origin {
+        let settings = &self.exchange.delegation.settings;
+        let origin = self.context.trace.hop.as_ref().and_then(|hop| hop.origin());
+        if origin.is_some_and(|origin| settings.charges_model_calls_to(origin.kind())) {
             tokens
         } else {
             used
         }
+    }
+
+    /// The cap of a call that another cluster has sent.
+    fn share_of_other_cluster(&self) -> Option<&Account> {
+        self.context.caller.principal.as_ref()?.home_cluster()?;
+        self.context.trace.hop.as_ref()?.account.as_deref()
     }
 
     fn accounts(&self) -> Vec<AccountRecord> {

@@ -92,6 +92,9 @@ pub struct Grant {
     /// Whether each call waits for a person.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub approval: bool,
+    /// Whether the calling agent may also use the target for no user, as in a background job.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub act_alone: bool,
     /// In Kubernetes, the namespace of its Policy resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
@@ -160,10 +163,21 @@ impl Grant {
             });
             return policies.collect::<Vec<_>>().join("\n");
         }
+        let alone = |resource: &str| {
+            if !self.act_alone {
+                return String::new();
+            }
+            let action = "== Action::\"act-alone\"";
+            format!(
+                "\n{};\n",
+                permit(&format!("{id}-alone"), "", action, resource)
+            )
+        };
         let Some(agent) = &self.agent else {
+            let alone = alone(" is Mesh");
             let scope = permit(id, "", "== Action::\"infer\"", "");
             let models = set(&self.models);
-            return format!("{scope}\nwhen {{ {models}.contains(context.model) }};\n");
+            return format!("{scope}\nwhen {{ {models}.contains(context.model) }};\n{alone}");
         };
         let approval = if self.approval {
             "@approval(\"this access was granted on condition of approval\")\n"
@@ -171,15 +185,16 @@ impl Grant {
             ""
         };
         let resource = format!(" == Agent::{}", string(agent));
+        let alone = alone(&resource);
         let scope = permit(id, approval, "in Action::\"use\"", &resource);
         if self.tools.is_empty() {
             // A question is routed only to agents that its caller may use, so `ask` opens no other.
             let ask = permit(&format!("{id}-ask"), "", "== Action::\"ask\"", "");
-            return format!("{scope};\n\n{ask};\n");
+            return format!("{scope};\n\n{ask};\n{alone}");
         }
         format!(
             "{scope}\nwhen\n{{\n  action != Action::\"invoke\" ||\n  \
-             (context has tool && {}.contains(context.tool))\n}};\n",
+             (context has tool && {}.contains(context.tool))\n}};\n{alone}",
             set(&self.tools)
         )
     }

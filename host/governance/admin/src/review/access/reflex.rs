@@ -94,6 +94,7 @@ pub(super) fn grant(handles: &Handles, name: &str) -> Result<(Grant, Vec<String>
         models: BTreeSet::new(),
         permits: needed.into_iter().map(permit).collect(),
         approval: false,
+        act_alone: false,
         suspended: false,
         namespace: kubernetes.map(|it| it.namespace.get().to_owned()),
     };

@@ -52,6 +52,7 @@ impl NewGrant {
         };
         let grant = Grant {
             id: String::new(),
+            act_alone: matches!(caller, Caller::CallingAgent(_)),
             caller,
             agent: self.agent.clone(),
             tools: names(&self.tools),
