@@ -4,3 +4,4 @@ mod check;
 mod misplaced_files;
 mod options;
 mod remote_options;
+mod upgrade_list;

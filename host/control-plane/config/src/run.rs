@@ -11,6 +11,18 @@ pub const RUN_FILE: &str = "run.json";
 pub const LISTEN_ERROR_FILE: &str = "listen-error.txt";
 /// Name of the lock in the data folder.
 pub const LOCK_FILE: &str = "lock";
+/// The file that outlives `run.json`. The dot keeps it out of backups and databases.
+const LAST_RUN_FILE: &str = ".last-run.json";
+/// Counts the releases that have changed a default. `kgents check` lists the changes of the last one.
+const DEFAULTS_REVISION: u32 = 1;
+
+/// The last start of a release that writes this.
+#[derive(Serialize, Deserialize)]
+struct LastRun {
+    defaults_revision: u32,
+    mesh_dir: Option<PathBuf>,
+    pid: u32,
+}
 
 /// The contents of `run.json`. Fields may be added, but not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,8 +83,28 @@ impl Run {
             &data_dir.join(RUN_FILE),
             &json,
             kgents_atomic_file::ORDINARY,
-        )
+        )?;
+        let last = serde_json::to_vec(&LastRun {
+            defaults_revision: DEFAULTS_REVISION,
+            mesh_dir: self.mesh_dir.clone(),
+            pid: self.pid,
+        })?;
+        // A full disk must not fail the start. `kgents check` then only repeats its list of changes.
+        let path = data_dir.join(LAST_RUN_FILE);
+        let _ = kgents_atomic_file::write(&path, &last, kgents_atomic_file::PRIVATE);
+        Ok(())
     }
+}
+
+/// The mesh folder that has run on a data folder with this release's defaults, unless `found` is an
+/// earlier release that has started since.
+pub fn upgraded_folder(data_dir: &Path, found: &Found) -> Option<PathBuf> {
+    let last = std::fs::read(data_dir.join(LAST_RUN_FILE)).ok()?;
+    let last: LastRun = serde_json::from_slice(&last).ok()?;
+    let is_rolled_back =
+        matches!(found, Found::Running(run) | Found::Stale(run) if run.pid != last.pid);
+    last.mesh_dir
+        .filter(|_| last.defaults_revision >= DEFAULTS_REVISION && !is_rolled_back)
 }
 
 /// Checks whether a mesh is running on a data folder. Uses the lock, because process ids can

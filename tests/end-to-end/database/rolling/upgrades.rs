@@ -5,6 +5,8 @@ use std::path::Path;
 
 use kgents_tests::http::message;
 use kgents_tests::mixed::Traffic;
+use kgents_tests::process::free_address;
+use kgents_tests::relay::outcome;
 use kgents_tests::{
     Agent, Answer, Client, Mesh, Postgres, Setup, Sidecar, keep_state_in_folder, previous_release,
     until,
@@ -13,6 +15,7 @@ use serde_json::json;
 
 use super::Deployment;
 use crate::database::{POLICY, SPEND, TOKENS, call, standbys::settled_use};
+use crate::delegation::{self, sidecars::pods};
 use crate::governance::{assert_has, budget, setup};
 
 /// One of the previous release's compiled rules. It refuses messages that mention a password.
@@ -168,6 +171,52 @@ mod replicas {
             answer.json()["error"].is_object().then_some(())
         });
         deployment.judge(&flows);
+    }
+
+    #[test]
+    #[ignore = "replicas"]
+    fn old_sidecars_keep_serving_a_users_chain_beside_the_upgraded_nucleus_and_without_it() {
+        let Some(previous) = previous_release() else {
+            return;
+        };
+        let _folder = keep_state_in_folder();
+        let mut setup = delegation::setup("", "");
+        let limit = budget(
+            "dana",
+            "user: dana@example.com, parent: mesh, tokens: 500000",
+        );
+        setup.files.push(("budgets/dana.yaml".to_owned(), limit));
+        let mut mesh = Mesh::with(Setup {
+            binary: Some(previous),
+            listen: Some(free_address()),
+            ..setup
+        });
+        let [(planner, _sidecar), _helper, _writer] = pods(&mesh, ["planner", "helper", "writer"]);
+        let users = ["dana@example.com", "erin@example.com"];
+        let chain = |client: &Client, agent: &str, text: &str| {
+            outcome(&client.say(&format!("/agents/{agent}"), text))
+        };
+        let request = "call helper call writer use 7 hello";
+        for user in users {
+            assert_eq!(chain(&mesh.client_of(user), "planner", request), "hello");
+        }
+
+        mesh.set_binary(None);
+        mesh.restart();
+        until("the sidecars to reach the new nucleus", || {
+            (chain(&mesh.client(), "planner", request) == "hello").then_some(())
+        });
+        for user in users {
+            assert_eq!(chain(&mesh.client_of(user), "planner", request), "hello");
+            until("both requests to count under their user", || {
+                let total = mesh.json(&["stats", "--user", user])["total"].take();
+                (total["calls"] == 6 && total["agent_tokens"] == 14).then_some(())
+            });
+        }
+        assert!(!json!(mesh.trail()).to_string().contains("RECORD_REJECTED"));
+        // They have loaded the new release's rules, and so still call each other directly.
+        mesh.kill();
+        assert_eq!(chain(&planner.client(""), "helper", "call writer hi"), "hi");
     }
 
     /// Kubernetes replaces pods in no set order, and a rollback can begin at any point.

@@ -22,6 +22,7 @@ mod settings;
 mod stored_agents;
 mod trail;
 mod trust;
+mod upgrade;
 
 pub use files::{exposed_folders, ignored_policies};
 
@@ -206,6 +207,9 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
         findings.extend(files::state(&context.data_dir));
     }
     findings.extend(state.as_ref().map(trail::verify));
+    if let Some(config) = config {
+        findings.extend(upgrade::findings(context, config, &found, is_running).await);
+    }
     findings
 }
 
