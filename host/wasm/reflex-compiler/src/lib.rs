@@ -43,6 +43,7 @@ pub mod spec;
 pub mod spin;
 pub mod static_analysis;
 pub mod time;
+mod unknown_groups;
 pub mod words;
 
 use std::sync::OnceLock;
@@ -268,6 +269,7 @@ fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
             .and_then(|mode| reader.typed(&mode))
             .unwrap_or_default(),
     };
+    unknown_groups::assume_worst(&mut program, &mut reader.next);
     program.cost = cost::of(&program);
     let manifest = manifest::of(&program);
     check_cost(reader, &spec, &program, &manifest);

@@ -82,12 +82,6 @@ fn a_part_that_never_matches_gets_a_warning() {
         (TOOLS, "request.tool != 'a' && request.tool != 'b'", ""),
         (TOOLS, "request.text_by_role.user == 'a'", "use `tool`"),
         (ALL, "request.text_by_role['system'] == 'a'", ""),
-        (ALL, "request.caller.endsWith('@acme.example')", "write `_40acme.example`"),
-        (ALL, "request.caller == 'ada_l+ci@acme.example'", "write `ada_5fl_2bci_40acme.example`"),
-        (ALL, "request.origin in ['bob', 'oauth.ada@acme.example']", "write `oauth.ada_40acme.example`"),
-        (ALL, "request.caller.lowerAscii() == 'ada@acme.example'", "write `ada_40acme.example`"),
-        (ALL, "request.caller == 'spiffe://b/users/ada@b.example'", "write `spiffe://b/users/ada_40b.example`"),
-        (ALL, "request.caller.matches('@acme')", "write `_40` for `@`"),
         (ALL, "request.caller == 'ada_40acme.example'", ""),
         (ALL, "request.text.lowerAscii().matches('Password')", "capitals"),
         (ALL, r"request.text.lowerAscii().matches(r'password\S')", ""),
@@ -97,7 +91,6 @@ fn a_part_that_never_matches_gets_a_warning() {
         (RESPONSES, "['error', 'failed'].exists(o, response.outcome == o)", "never matches `failed`"),
         ("request: { calls: [tools, models], to: a }", "true", "sees no model call"),
         ("request: { calls: [tools], to: notes__write }", "true", "write `to: notes`"),
-        ("request: { from: ada@acme.example }", "true", "write `ada_40acme.example`"),
     ];
     for (trigger, when, expected) in conditions {
         assert_warning(&rule(trigger, when, LOG), expected);
@@ -108,7 +101,6 @@ fn a_part_that_never_matches_gets_a_warning() {
         (TOOLS, "redact: { detect: [card], roles: [user, system] }", "use `tool`"),
         (TOOLS, "redact: { detect: [card], roles: [user, tool] }", ""),
         (TOOLS, "limit: { tool: notes__write, rate: 1/s, for: 1m }", "write `write`"),
-        (TOOLS, "limit: { agent: notes, caller: ada@acme.example, rate: 1/s, for: 1m }", "write `ada_40acme.example`"),
     ];
     for (trigger, action, expected) in actions {
         assert_warning(&rule(trigger, "true", action), expected);
@@ -185,4 +177,30 @@ fn a_rule_with_no_break_spaces_is_the_same_rule() {
         .replace("\n  ", "\n\u{a0}\u{a0}");
     assert_eq!(condition(&pasted), condition(&typed));
     assert!(check(&typed.replace(" && ", "\u{a0}&&\u{a0}")).is_ok());
+}
+
+#[test]
+fn an_email_address_in_place_of_a_callers_name_is_refused_with_its_spelling() {
+    #[rustfmt::skip]
+    let conditions = [
+        (ALL, "request.caller.endsWith('@acme.example')", "write `_40acme.example`"),
+        (ALL, "request.caller == 'ada_l+ci@acme.example'", "write `ada_5fl_2bci_40acme.example`"),
+        (ALL, "request.origin in ['bob', 'oauth.ada@acme.example']", "write `oauth.ada_40acme.example`"),
+        (ALL, "request.caller.lowerAscii() == 'ada@acme.example'", "write `ada_40acme.example`"),
+        (ALL, "request.caller == 'spiffe://b/users/ada@b.example'", "write `spiffe://b/users/ada_40b.example`"),
+        (ALL, "request.caller.matches('@acme')", "write `_40` for `@`"),
+        ("request: { from: ada@acme.example }", "true", "write `ada_40acme.example`"),
+        (ALL, "['ada@acme.example'].exists(a, a == request.caller)", "`oauth.ada_40acme.example`"),
+    ];
+    let limit = "limit: { agent: notes, caller: ada@acme.example, rate: 1/s, for: 1m }";
+    let rules = conditions.map(|(trigger, when, expected)| (rule(trigger, when, LOG), expected));
+    let action = (rule(TOOLS, "true", limit), "write `ada_40acme.example`");
+    for (text, expected) in rules.into_iter().chain([action]) {
+        let found = check(&text).unwrap_err();
+        assert!(found[0].to_string().contains(expected), "{text}{found:#?}");
+    }
+    assert_warning(
+        &rule(ALL, "request.text.contains('ada@acme.example')", LOG),
+        "",
+    );
 }

@@ -62,6 +62,75 @@ fn the_cookbook_passes_its_examples() {
     assert!(loaded.len() >= 9, "{}", loaded.len());
 }
 
+#[test]
+fn a_caller_with_unknown_groups_gets_the_worse_result() {
+    const UNKNOWN: &str = "oauth.(unknown) oauth.role";
+    let cases = [
+        ("'oauth.temps' in request.groups", UNKNOWN, true),
+        ("'oauth.temps' in request.groups", "oauth.staff", false),
+        (
+            "'oauth.temps' in request.groups && request.text == 'no'",
+            UNKNOWN,
+            false,
+        ),
+        ("'interns' in request.groups", UNKNOWN, false),
+        ("'corp-temps' in request.groups", "corp-(unknown)", true),
+        ("!('oauth.staff' in request.groups)", UNKNOWN, true),
+        ("!('oauth.role' in request.groups)", UNKNOWN, false),
+        (
+            "['oauth.a', 'oauth.b'].exists(g, g in request.groups)",
+            UNKNOWN,
+            true,
+        ),
+        (
+            "request.groups.exists(g, g.startsWith('oauth.ext-'))",
+            UNKNOWN,
+            true,
+        ),
+        (
+            "!request.groups.exists(g, g == 'oauth.role')",
+            UNKNOWN,
+            false,
+        ),
+        ("!request.groups.all(g, g != 'oauth.temps')", UNKNOWN, true),
+        ("size(request.groups) > 5", UNKNOWN, true),
+    ];
+    let conditions: std::collections::BTreeSet<_> = cases.iter().map(|case| case.0).collect();
+    let run = |reflex: &Reflex, groups: &str, caller: &str| {
+        let call = Call {
+            groups: groups.split(' ').map(str::to_owned).collect(),
+            caller: caller.to_owned(),
+            ..message("hello")
+        };
+        reflex.inspect(&call, &[]).unwrap().unwrap().actions
+    };
+    // One component has all conditions, and the caller's name selects one.
+    let steps = conditions.iter().enumerate().map(|(index, when)| {
+        format!("    - {DENY}\n      when: >-\n        request.caller == '{index}' && ({when})\n")
+    });
+    let reflex = load(&document(
+        ALL,
+        &format!("  then:\n{}", String::from_iter(steps)),
+    ));
+    for (when, groups, is_denied) in cases {
+        let index = conditions.iter().position(|other| *other == when).unwrap();
+        let actions = run(&reflex, groups, &index.to_string());
+        assert_eq!(!actions.is_empty(), is_denied, "{when} for {groups}");
+    }
+
+    let both = format!(
+        "  when: \"'oauth.temps' in request.groups\"\n  then:\n    - allow:\n      when: \
+         request.caller == 'kim'\n    - {DENY}\n      when: request.caller != 'kim'\n"
+    );
+    let reflex = load(&document(ALL, &both));
+    assert_eq!(run(&reflex, "oauth.temps", "kim"), [Action::Allow]);
+    assert_eq!(run(&reflex, UNKNOWN, "kim"), []);
+    assert!(matches!(
+        run(&reflex, UNKNOWN, "ada")[..],
+        [Action::Deny(_)]
+    ));
+}
+
 /// Passes every field of every `wit/call-reflex` record into a component and back out.
 #[test]
 fn record_layouts_match_the_wit_package() {

@@ -2,7 +2,6 @@
 //! Unlike those in `impossible`, they are warnings: some can match, and releases accepted the rest.
 
 use kgents_engine::reflexes::{CallKind, CallTrigger, Phase};
-use kgents_types::caller::{CallerName, escape_name, is_spiffe_id};
 
 use super::impossible;
 use super::scope::Scope;
@@ -21,42 +20,6 @@ pub fn tool(name: &str) -> Option<Doubt> {
         _ => format!("write `{own}`, and name the server with `to` in the trigger"),
     };
     Some((message, hint))
-}
-
-/// Checks the name of a caller, or a part of one. Rules see an email address escaped.
-pub fn caller(name: &str) -> Option<Doubt> {
-    name.contains('@').then(|| {
-        // A caller of another trust domain is known by its SPIFFE ID.
-        let id = is_spiffe_id(name).then(|| name.parse::<CallerName>().ok()?.id("", &[]).ok());
-        let escaped = id.flatten().map_or_else(|| escape_name(name), String::from);
-        let message = format!("no caller's name contains `{name}`");
-        let hint = format!(
-            "write `{escaped}`; rules see an address escaped, after any prefix of its issuer"
-        );
-        (message, hint)
-    })
-}
-
-/// Checks a regular expression for the names of callers.
-fn caller_pattern(pattern: &str) -> Option<Doubt> {
-    // In a class, as in `[^@]`, the character need not match anything.
-    (pattern.contains('@') && !pattern.contains('[')).then(|| {
-        let message = "no caller's name contains `@`".to_owned();
-        let at = escape_name("@");
-        let hint = format!("write `{at}` for `@`; rules see an email address escaped");
-        (message, hint)
-    })
-}
-
-/// Whether the value is a caller's name, as it is or in lower case.
-fn is_caller(value: &Expr) -> bool {
-    match &value.kind {
-        Kind::Field(_, Field::RequestCaller | Field::CallOrigin) => true,
-        Kind::Call(Function::LowerAscii | Function::Trim, operands) => {
-            operands.first().is_some_and(is_caller)
-        }
-        _ => false,
-    }
 }
 
 /// Checks the agent in a trigger's `to`.
@@ -107,7 +70,6 @@ pub(super) fn call(function: Function, operands: &[Expr], scope: Scope<'_>) -> O
         let has_capital = || text.contains(|c: char| c.is_ascii_uppercase());
         match value.kind {
             Kind::Field(_, Field::CallTool) => tool(text),
-            _ if is_caller(value) && text.contains('@') => caller(text),
             _ => (is_lower_case(value) && has_capital()).then(|| capitals(text)),
         }
     };
@@ -145,11 +107,6 @@ pub(super) fn each_item(list: &Expr, local: u32, test: &Expr, scope: Scope<'_>) 
 pub(super) fn pattern(text: &Expr, pattern: &str) -> Option<Doubt> {
     if let Kind::Field(_, Field::CallTool) = text.kind {
         return tool(pattern);
-    }
-    if is_caller(text)
-        && let Some(doubt) = caller_pattern(pattern)
-    {
-        return Some(doubt);
     }
     // Capitals in a class, a flag, a group's name or an escape need not match themselves.
     let is_plain = !["(?", "[", r"\p", r"\P", r"\x"]

@@ -5,6 +5,7 @@
 //! (parser); [`check`], `calls`, [`search`], [`scope`], [`functions`] and [`types`] (type checker);
 //! [`value`] (`${…}` interpolation).
 
+pub(crate) mod addresses;
 pub mod ast;
 mod calls;
 pub mod check;

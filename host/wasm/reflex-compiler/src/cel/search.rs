@@ -22,6 +22,10 @@ impl Checker<'_> {
             let hint = r#"write a raw string, such as r"\bword\b""#;
             self.warnings.push(problem(message).hint(hint));
         }
+        let address = |text| super::addresses::in_pattern(text, source);
+        if let Some((message, hint)) = text.as_deref().and_then(address) {
+            return self.report(problem(message).hint(hint));
+        }
         let doubt = text
             .as_ref()
             .and_then(|text| super::doubtful::pattern(text, source));

@@ -17,11 +17,11 @@ pub mod warnings;
 
 use serde::de::DeserializeOwned;
 
-use crate::cel::Problem;
 use crate::cel::check::Checker;
 use crate::cel::parse::parse;
 use crate::cel::scope::Scope;
 use crate::cel::types::of_literal;
+use crate::cel::{Problem, addresses};
 use crate::diagnostic::Mistake;
 use crate::program::{Expr, Literal, Type};
 use part::Part;
@@ -38,7 +38,7 @@ pub struct Reader<'a> {
     /// Paths with schema errors, which are not checked further.
     invalid_paths: Vec<String>,
     /// Numbers the variables of macros.
-    next: u32,
+    pub(crate) next: u32,
 }
 
 impl<'a> Reader<'a> {
@@ -94,7 +94,11 @@ impl<'a> Reader<'a> {
     ) -> Option<Expr> {
         let mut checker = Checker::new(scope, &mut self.next);
         let expr = read(&mut checker);
-        let found = std::mem::take(&mut checker.found);
+        let mut found = std::mem::take(&mut checker.found);
+        if let Some((message, hint)) = expr.as_ref().and_then(addresses::in_comparisons) {
+            let length = part.node.text().map_or(0, |text| text.trim_end().len());
+            found.push(Problem::new(0..length, message).hint(hint));
+        }
         let warnings = std::mem::take(&mut checker.warnings);
         self.warnings
             .extend(Mistake::of_text(self.file, part.node, &part.path, warnings));

@@ -77,15 +77,22 @@ impl Reader<'_> {
         }
     }
 
+    /// Reports an email address in place of a caller's name.
+    fn refuse_address(&mut self, part: &Part<'_>, caller: Option<&str>) {
+        if let Some((message, hint)) = caller.and_then(crate::cel::addresses::in_name) {
+            self.report(crate::Mistake::at(part.node, &*part.path, message).hint(&hint));
+        }
+    }
+
     /// Warns of the trigger's keys, the memory cells and the actions that never apply.
     pub(crate) fn warn_of_dead_parts(&mut self, spec: &Part<'_>, program: &Program) {
         let calls = program.calls.as_ref();
         let mut found = Vec::new();
         let section = |name| spec.get(name).unwrap_or_else(|| spec.clone());
         if let Trigger::Request { to, from } = &program.trigger {
-            let doubts = from.as_deref().and_then(doubtful::caller).into_iter();
-            let doubts = doubts.chain(to.as_deref().and_then(|to| doubtful::agent(to, calls)));
-            found.extend(doubts.map(|doubt| (section("trigger"), doubt)));
+            self.refuse_address(&section("trigger"), from.as_deref());
+            let doubt = to.as_deref().and_then(|to| doubtful::agent(to, calls));
+            found.extend(doubt.map(|doubt| (section("trigger"), doubt)));
         }
         for (index, cell) in program.memory.iter().enumerate() {
             let is_tested = assumed::any(program, &|kind| *kind == Kind::HasMemory(index));
@@ -104,8 +111,8 @@ impl Reader<'_> {
                 }
                 Action::Limit { agent, caller, .. } => {
                     let caller = caller.as_ref().and_then(Expr::literal_text);
-                    let of_tool = agent.as_ref().and_then(limited_tool);
-                    of_tool.or_else(|| caller.and_then(doubtful::caller))
+                    self.refuse_address(&part_of(spec, Some(step.place)), caller);
+                    agent.as_ref().and_then(limited_tool)
                 }
                 _ => None,
             };
