@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 
 use cedar_policy::{Entity, EntityUid, RestrictedExpression};
+use kgents_caller::{CallerRef, POSSIBLE_GROUP, address_keys, id_key, is_address};
 
-use crate::query::{Attribute, Query, Subject, Value};
+use crate::query::{Attribute, Kind, Query, Subject, Value};
 use crate::schema::Vocabulary;
 
 /// The query does not fit the schema.
@@ -48,9 +49,10 @@ pub(crate) struct Party {
 impl Party {
     /// Creates the principal of a query.
     pub fn subject(vocabulary: &Vocabulary, subject: &Subject) -> Self {
+        let names = subject.groups.iter().cloned().chain(name_groups(subject));
         Self {
             uid: vocabulary.uid(subject.kind, &subject.id),
-            groups: groups(vocabulary, &subject.groups),
+            groups: names.map(|name| vocabulary.group(&name)).collect(),
             attributes: subject.attributes.clone(),
         }
     }
@@ -114,6 +116,27 @@ fn expression(value: &Value) -> RestrictedExpression {
         Value::Truth(truth) => RestrictedExpression::new_bool(*truth),
         Value::Texts(texts) => RestrictedExpression::new_set(texts.iter().map(text)),
     }
+}
+
+/// The groups that stand for a user's address and SPIFFE ID in the policies as they are evaluated.
+fn name_groups(subject: &Subject) -> Vec<String> {
+    if subject.kind != Kind::User {
+        return Vec::new();
+    }
+    if let Some(visitor) = CallerRef::of(&subject.id) {
+        // An address in another cluster can restrict her here, but gives her nothing.
+        let keys = address_keys(visitor.name()).into_iter();
+        let possible = keys.map(|key| format!("{POSSIBLE_GROUP}{key}"));
+        return possible.chain([id_key(&subject.id)]).collect();
+    }
+    let mut names = address_keys(&subject.id);
+    names.extend(is_address(&subject.id).then(|| id_key(&subject.id)));
+    for Attribute { name, value } in &subject.attributes {
+        if let ("spiffe_id", Value::Text(id)) = (name.as_str(), value) {
+            names.push(id_key(id));
+        }
+    }
+    names
 }
 
 fn groups(vocabulary: &Vocabulary, names: &[String]) -> Vec<EntityUid> {

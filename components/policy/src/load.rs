@@ -1,5 +1,7 @@
 //! Parses and validates policy files, collecting every problem.
 
+mod user_names;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use cedar_policy::{
@@ -26,11 +28,19 @@ pub(crate) struct LocatedPolicy<'a> {
     pub source: &'a Source,
     /// Its first byte in the text.
     pub offset: usize,
+    /// The policy as it is evaluated.
     pub policy: Policy,
+    /// The policy as it is written, if its names of users had to be rewritten.
+    original: Option<Policy>,
     pub rule: Option<ToolRule>,
 }
 
 impl LocatedPolicy<'_> {
+    /// The policy as it is written.
+    pub fn written(&self) -> &Policy {
+        self.original.as_ref().unwrap_or(&self.policy)
+    }
+
     pub fn line(&self) -> u32 {
         self.source.line_at(self.offset)
     }
@@ -139,15 +149,20 @@ fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<LocatedPolicy<'a>>, Ve
         let offset = policy.as_ref().loc().map_or(0, |loc| loc.start());
         let analyzed = name(stem, policy).and_then(|id| {
             check_approval(policy)?;
-            let policy = policy.new_id(PolicyId::new(id));
+            let written = policy.new_id(PolicyId::new(id));
+            let (policy, original) = match user_names::rewrite(&written)? {
+                Some(rewritten) => (rewritten, Some(written)),
+                None => (written, None),
+            };
             let rule = ToolRule::of(&policy)?;
-            Ok((policy, rule))
+            Ok((policy, original, rule))
         });
         match analyzed {
-            Ok((policy, rule)) => placed.push(LocatedPolicy {
+            Ok((policy, original, rule)) => placed.push(LocatedPolicy {
                 source,
                 offset,
                 policy,
+                original,
                 rule,
             }),
             Err((message, hint)) => {
@@ -277,7 +292,7 @@ fn validate(
     let mut problems = Vec::new();
     for placed in policies.values() {
         let rule = placed.rule.as_ref();
-        let policy = rule.map_or(&placed.policy, |rule| &rule.for_validation);
+        let policy = rule.map_or(placed.written(), |rule| &rule.for_validation);
         if let Err(error) = set.add(policy.clone()) {
             problems.push(Problem::from_cedar(placed.source, None, &error));
         }

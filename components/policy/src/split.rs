@@ -53,7 +53,7 @@ pub fn split(sources: &[Source]) -> Result<Vec<Statement>, Vec<Problem>> {
 
 impl Statement {
     fn new(located: &LocatedPolicy<'_>) -> Self {
-        let policy = &located.policy;
+        let policy = located.written();
         let mut source = without_comments(Source {
             name: located.source.name.clone(),
             text: policy.to_string(),

@@ -3,8 +3,11 @@
 //! The group `PREFIX(unknown)` says that she may be in any group whose name starts with `PREFIX`. A
 //! `permit` then counts only if it matches for every such membership. A `forbid` or an `@approval`
 //! counts if it can match for one. Each test of a group is bounded on its own, which can only deny more.
+//!
+//! The group `(possibly) NAME` says the same of one group, such as that of an unproven email address.
 
 use cedar_policy::{Effect, EntityUid, Policy, PolicySet};
+use kgents_caller::{POSSIBLE_GROUP, is_name_key};
 use serde_json::{Value, json};
 
 use crate::condition::Condition;
@@ -40,7 +43,9 @@ impl UnknownGroups {
     /// Returns `None` if all groups of `party` are known.
     pub fn of(party: &Party) -> Option<Self> {
         let names = party.groups.iter().map(|group| group.id().unescaped());
-        let is_marked = names.clone().any(|name| name.ends_with(MARKER));
+        let is_marked = names
+            .clone()
+            .any(|name| name.ends_with(MARKER) || name.starts_with(POSSIBLE_GROUP));
         is_marked.then(|| Self {
             user: party.uid.clone(),
             known: names.map(str::to_owned).collect(),
@@ -54,7 +59,10 @@ impl UnknownGroups {
 
     fn includes_name(&self, name: &str) -> bool {
         let mut prefixes = self.known.iter().filter_map(|it| it.strip_suffix(MARKER));
-        prefixes.any(|prefix| name.starts_with(prefix)) && !self.known.iter().any(|it| it == name)
+        let is_named = |marker: &String| marker.strip_prefix(POSSIBLE_GROUP) == Some(name);
+        // An empty prefix covers all groups, but the groups of names are always known.
+        let is_covered = !is_name_key(name) && prefixes.any(|prefix| name.starts_with(prefix));
+        (is_covered || self.known.iter().any(is_named)) && !self.known.iter().any(|it| it == name)
     }
 
     /// Rewrites policies whose scope can match her request.

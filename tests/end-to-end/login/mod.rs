@@ -8,6 +8,7 @@ mod connections;
 mod deployments;
 pub mod hosted;
 mod hosted_servers;
+mod names;
 mod providers;
 mod removal;
 mod server_failures;

@@ -86,7 +86,7 @@ pub fn lint(sources: &[Source], mesh: &Mesh) -> Vec<Warning> {
 
 impl<'a> Parsed<'a> {
     fn new(located: LocatedPolicy<'a>) -> Option<Self> {
-        let json = located.policy.to_json().ok()?;
+        let json = located.written().to_json().ok()?;
         let condition = Condition::of(&json);
         Some(Self {
             located,

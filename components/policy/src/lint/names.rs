@@ -14,7 +14,7 @@ const GROUP_PREFIXES: [&str; 4] = ["oauth.", "cluster.", "namespace.", "k8s."];
 /// The annotations that change what a policy does.
 const ANNOTATIONS: [&str; 3] = ["approval", "shadow", "audit"];
 
-/// Checks the agents, users, groups, attributes, models and annotations that a policy names.
+/// Checks the agents, groups, attributes, models and annotations that a policy names.
 pub(super) fn check(review: &mut Review<'_>, mesh: &Mesh) {
     let policy = review.policy;
     if let (Some(("Agent", name)), Some(agents)) = (policy.entity("resource"), &mesh.agents)
@@ -28,9 +28,6 @@ pub(super) fn check(review: &mut Review<'_>, mesh: &Mesh) {
     walk(&policy.json, |entity| {
         let field = |name| entity.get(name).and_then(Value::as_str);
         let message = match (field("type"), field("id")) {
-            (Some("User"), Some(name)) if name.contains(['@', ' ']) => format!(
-                "names the user `{name}`, but no id has `@` or a space; `kgents access grant --user` writes the id"
-            ),
             (Some("Group"), Some(name)) if is_unknown_group(name, &mesh.groups) => {
                 format!("names the group `{name}`, which no API key has")
             }

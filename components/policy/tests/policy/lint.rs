@@ -117,7 +117,6 @@ forbid (principal, action, resource) unless { resource has regoin }; | `resource
 forbid: !(context has arg.amount) | `context has arg`, which is always false | -
 forbid (principal, action, resource == Agent::"shpo"); | agent `shpo` | -
 forbid (principal in Group::"suport", action, resource); | group `suport` | -
-forbid (principal == User::"ada@acme.example", action, resource); | no id has | -
 forbid (principal, action == Action::"infer", resource) when { context.model == "large" }; | model `large` | -
 "#;
 

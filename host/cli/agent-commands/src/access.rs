@@ -25,7 +25,9 @@ pub async fn run(command: AccessCommand, context: &Context) -> Result<Exit, Fail
         AccessCommand::RemoveUser { name, dry_run } => {
             return remove_user(&name, dry_run, context).await;
         }
-        AccessCommand::ReadmitUser { name } => return readmit_user(&name, context).await,
+        AccessCommand::ReadmitUser { name, new_owner } => {
+            return readmit_user(&name, new_owner, context).await;
+        }
     }
     Ok(Exit::Done)
 }
@@ -161,10 +163,15 @@ async fn remove_user(user: &CallerName, dry_run: bool, context: &Context) -> Res
         .hint("fix the cause, and repeat the command"))
 }
 
-async fn readmit_user(user: &CallerName, context: &Context) -> Result<Exit, Failure> {
+async fn readmit_user(
+    user: &CallerName,
+    new_owner: bool,
+    context: &Context,
+) -> Result<Exit, Failure> {
     let mesh = context.mesh()?.with_long_timeout();
     let request = UserToReadmit {
         user: user.to_string(),
+        new_owner,
         asked_ms: None,
     };
     let readmitted = mesh.call::<api::ReadmitUser>("", &request).await?;

@@ -55,10 +55,15 @@ pub enum AccessCommand {
         dry_run: bool,
     },
     /// Let a removed user log in again; earlier keys, tokens and grants stay revoked
-    #[command(after_help = "Examples:\n  kgents access readmit-user ada@acme.example")]
+    #[command(
+        after_help = "Examples:\n  kgents access readmit-user ada@acme.example\n  kgents access readmit-user oauth.ada --new-owner"
+    )]
     ReadmitUser {
         /// The user's name, email address or SPIFFE ID
         name: CallerName,
+        /// Give the name to the next single sign-on account that has it, without the earlier tasks
+        #[arg(long)]
+        new_owner: bool,
     },
 }
 

@@ -9,8 +9,13 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use kgents_ports::principal::{Address, AddressProof};
 use kgents_storage_api::Documents;
-use kgents_types::caller::{CallerId, PrincipalKind, display_name, escape_name, is_segment};
+use kgents_types::caller::{
+    CallerId, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind, address_key, display_name,
+    escape_name, folded_name, is_address, is_segment,
+};
+use kgents_types::login::IssuerAccount;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -32,6 +37,9 @@ struct Login {
     /// Those of `addresses` that her tokens have only had with `email_verified: false`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unverified: Vec<String>,
+    /// Those of `addresses` that the issuer has verified for her before it did for another login.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    verified: Vec<String>,
     /// When this was last changed, in milliseconds since the epoch.
     seen_ms: u64,
 }
@@ -108,13 +116,13 @@ impl Addresses {
     }
 
     /// Adds the addresses that `read` finds in the verified token of the user with this name.
-    pub(crate) fn note(
+    pub(crate) fn note<'a>(
         &self,
         name: &str,
         token: &str,
         now_ms: u64,
-        read: impl FnOnce(&str) -> Vec<String>,
-        read_unverified: impl FnOnce(&str) -> Option<String>,
+        read: impl FnOnce() -> &'a IssuerAccount,
+        is_removed: impl Fn(&CallerId) -> bool,
     ) {
         let fingerprint = fingerprint(token);
         let entries = self.entries.read();
@@ -124,11 +132,22 @@ impl Addresses {
         {
             return;
         }
-        let addresses = read(token).into_iter().map(|one| one.to_lowercase());
+        let account = read();
+        // A look-alike such as the Kelvin sign must not pass for the letter that it is stored as.
+        let is_faithful = |one: &&String| folded_name(one) == folded_name(&one.to_lowercase());
+        let addresses = account.addresses.iter().map(|one| one.to_lowercase());
         let addresses: Vec<_> = addresses
             .filter(|address| is_segment(&escape_name(address)))
             .collect();
-        let unverified = read_unverified(token).map(|one| one.to_lowercase());
+        let unverified = account.unverified.as_ref().map(|one| one.to_lowercase());
+        let verified = account.verified.as_ref().filter(is_faithful);
+        let verified = verified.map(|one| one.to_lowercase()).filter(|address| {
+            let has_it = |entry: &Entry| entry.login.verified.contains(address);
+            let is_taken = |(other, entry): (&String, &Entry)| {
+                has_it(entry) && !self.id(other).is_some_and(|other| is_removed(&other))
+            };
+            !known.is_some_and(has_it) && !entries.iter().any(is_taken)
+        });
         let is_news = match known {
             Some(Entry { login, .. }) => {
                 let is_known = |one: &String| {
@@ -141,12 +160,18 @@ impl Addresses {
             None => !addresses.is_empty() || display_name(name).contains('@'),
         };
         drop(entries);
-        if is_news {
-            self.add(name, addresses, unverified.as_deref(), now_ms);
+        if is_news || verified.is_some() {
+            let account = IssuerAccount {
+                addresses,
+                verified,
+                unverified,
+                ..IssuerAccount::default()
+            };
+            self.add(name, account, now_ms);
         }
     }
 
-    fn add(&self, name: &str, addresses: Vec<String>, unverified: Option<&str>, now_ms: u64) {
+    fn add(&self, name: &str, account: IssuerAccount, now_ms: u64) {
         let mut entries = self.entries.write();
         let mut unsaved = self.unsaved.lock();
         if entries.len() >= USERS_MAX && !entries.contains_key(name) {
@@ -159,8 +184,9 @@ impl Addresses {
         let entry = entries.entry(name.to_owned());
         let Entry { login, shard, .. } =
             entry.or_insert_with(|| Entry::new(name, Login::default()));
-        for address in addresses {
-            if unverified != Some(address.as_str()) {
+        login.verified.extend(account.verified);
+        for address in account.addresses {
+            if account.unverified.as_ref() != Some(&address) {
                 login.unverified.retain(|known| *known != address);
             } else if !login.addresses.contains(&address) {
                 login.unverified.push(address.clone());
@@ -171,9 +197,54 @@ impl Addresses {
         let excess = login.addresses.len().saturating_sub(ADDRESSES_MAX);
         login.addresses.drain(..excess);
         login.unverified.retain(|one| login.addresses.contains(one));
+        login.verified.retain(|one| login.addresses.contains(one));
         login.seen_ms = now_ms;
         unsaved.insert(*shard);
         self.changed.notify_one();
+    }
+
+    /// The addresses of the user with this name in policies, surest first. Each is there without and
+    /// with `prefix`, which is her issuer's.
+    pub(crate) fn of(&self, name: &str, prefix: &str) -> Vec<Address> {
+        let own = name.strip_prefix(prefix);
+        let own = own.filter(|own| !prefix.is_empty() && is_address(own));
+        let own = own.map(folded_name);
+        // The address `oauth.ada@example.com` must not pass for the user with that name.
+        let is_plain = |address: &str| {
+            let mut prefixes = [prefix, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT].into_iter();
+            !prefixes.any(|prefix| !prefix.is_empty() && address.starts_with(prefix))
+        };
+        let mut found = Vec::new();
+        let mut add = |address: &str, proof| {
+            if is_plain(address) {
+                let keys = [
+                    address_key(address),
+                    address_key(&format!("{prefix}{address}")),
+                ];
+                found.extend(keys.map(|key| Address { key, proof }));
+            }
+        };
+        // Policies and Budgets find the address after a usual prefix in the name itself.
+        if let Some(own) = &own
+            && ![KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT].contains(&prefix)
+        {
+            add(own, AddressProof::Verified);
+        }
+        if let Some(Entry { login, .. }) = self.entries.read().get(name) {
+            let others = login.addresses.iter().rev();
+            for address in others.filter(|address| own.as_ref() != Some(*address)) {
+                let proof = if login.verified.contains(address) {
+                    AddressProof::Verified
+                } else if login.unverified.contains(address) {
+                    AddressProof::Unverified
+                } else {
+                    AddressProof::Claimed
+                };
+                add(address, proof);
+            }
+        }
+        found.sort_by_key(|address| address.proof);
+        found
     }
 
     /// The names in policies of the remembered users, as their issuer writes them.
@@ -192,16 +263,21 @@ impl Addresses {
             .collect()
     }
 
-    /// The user whose data may be erased for this address: the only one who has had it, apart from
-    /// those for whom it was unverified. An address can be chosen by a user, or pass to another one.
-    pub fn sole_user(&self, address: &str) -> Option<CallerId> {
+    /// Like [`Self::users`], without those for whom the address was unverified.
+    pub fn verified_users(&self, address: &str) -> Vec<CallerId> {
         let address = stored_form(address);
         let entries = self.entries.read();
-        let mut users = entries.iter().filter(|(_, Entry { login, .. })| {
+        let users = entries.iter().filter(|(_, Entry { login, .. })| {
             login.addresses.contains(&address) && !login.unverified.contains(&address)
         });
-        let (name, _) = users.next()?;
-        self.id(name).filter(|_| users.next().is_none())
+        users.filter_map(|(name, _)| self.id(name)).collect()
+    }
+
+    /// The user whose data may be erased for this address: the only one of [`Self::verified_users`].
+    /// An address can be chosen by a user, or pass to another one.
+    pub fn sole_user(&self, address: &str) -> Option<CallerId> {
+        let [user] = <[CallerId; 1]>::try_from(self.verified_users(address)).ok()?;
+        Some(user)
     }
 
     fn id(&self, name: &str) -> Option<CallerId> {
@@ -299,7 +375,7 @@ fn stored_form(address: &str) -> String {
 }
 
 /// Hashes the end of a token, where its signature is.
-fn fingerprint(token: &str) -> u64 {
+pub(crate) fn fingerprint(token: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     token.as_bytes().rchunks(32).next().hash(&mut hasher);
     hasher.finish()
@@ -315,10 +391,42 @@ mod tests {
 
     /// Here a token is its addresses.
     fn log_in(addresses: &Addresses, name: &str, token: &str, now_ms: u64) {
-        let read = |token: &str| token.split_whitespace().map(str::to_owned).collect();
-        let unverified = |token: &str| token.strip_suffix(" unverified").map(str::to_owned);
-        addresses.note(name, token, now_ms, read, unverified);
+        let words = token.split_whitespace().filter(|word| word.contains('@'));
+        let account = IssuerAccount {
+            addresses: words.map(str::to_owned).collect(),
+            unverified: token.strip_suffix(" unverified").map(str::to_owned),
+            verified: token.strip_suffix(" verified").map(str::to_owned),
+            ..IssuerAccount::default()
+        };
+        let is_removed = |user: &CallerId| user.name() == "oauth.removed";
+        addresses.note(name, token, now_ms, || &account, is_removed);
         addresses.save().unwrap();
+    }
+
+    #[test]
+    fn an_address_is_proven_only_for_the_first_login_that_is_not_removed() {
+        use AddressProof::{Claimed, Unverified, Verified};
+        let dir = tempfile::tempdir().unwrap();
+        for (name, token, proof) in [
+            ("oauth.removed", "ada@x verified", Verified),
+            ("oauth.1", "Ada@x unverified", Unverified),
+            ("oauth.1", "Ada@x", Claimed),
+            ("oauth.1", "Ada@x verified", Verified),
+            ("oauth.2", "ada@x verified", Claimed),
+        ] {
+            log_in(&open(&dir), name, token, 0);
+            let expected = ["ada@x", "oauth.ada@x"].map(address_key);
+            let expected = expected.map(|key| Address { key, proof });
+            assert_eq!(open(&dir).of(name, "oauth."), expected, "{token}");
+        }
+    }
+
+    #[test]
+    fn the_address_after_a_prefix_of_the_mesh_is_proven() {
+        let addresses = open(&tempfile::tempdir().unwrap());
+        let found = addresses.of("corp-Ada_40x", "corp-");
+        assert_eq!(found[0].key, address_key("ada@x"));
+        assert_eq!(addresses.of("corp-corp-ada_40x", "corp-"), []);
     }
 
     #[test]

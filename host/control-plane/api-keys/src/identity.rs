@@ -1,10 +1,12 @@
 //! Adds API keys and removed users to an identity port.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use kgents_ports::Identity;
 use kgents_ports::principal::Principal;
-use kgents_types::caller::CallerId;
+use kgents_types::caller::{CallerId, PrincipalKind};
+use kgents_types::login::IssuerAccount;
 use kgents_types::{Failure, Payload};
 
 use crate::key::KEY_PREFIX;
@@ -18,13 +20,41 @@ pub struct KeyIdentity<T> {
     pub tokens: T,
     /// Returns when a verified token was issued, in milliseconds since the epoch.
     pub issued_ms: fn(&str) -> u64,
-    /// Returns the email addresses in a verified token.
-    pub addresses: fn(&str) -> Vec<String>,
-    /// Returns the one of those addresses that the issuer has not verified.
-    pub unverified_address: fn(&str) -> Option<String>,
+    /// Reads the account in a verified token of the issuer.
+    pub account: ReadAccount,
 }
 
+type ReadAccount = Box<dyn Fn(&str) -> IssuerAccount + Send + Sync>;
+
 impl<T> KeyIdentity<T> {
+    /// Refuses the issuer's user if she is removed, or her name is another account's. Notes her name
+    /// and her addresses.
+    fn admit(&self, user: &Principal, token: &str, now_ms: u64) -> Result<(), Failure> {
+        let ApiKeys {
+            addresses,
+            login_names,
+            removed_users,
+            ..
+        } = &*self.keys;
+        let name = user.name();
+        let account = LazyCell::new(|| (self.account)(token));
+        let is_new_token = !login_names.has_accepted(token);
+        if is_new_token {
+            login_names.check(name, &account)?;
+        }
+        let admitted = self.check_removals(user, token);
+        // A refused token must leave nothing under a name that can pass to another person.
+        if admitted.is_ok() || !account.has_reusable_name {
+            let is_removed = |other: &CallerId| removed_users.removed_ms(other.parts()).is_some();
+            addresses.note(name, token, now_ms, || &*account, is_removed);
+        }
+        admitted?;
+        if is_new_token {
+            login_names.accept(name, &account, token)?;
+        }
+        Ok(())
+    }
+
     /// An administrator knows a person by her address, and her issuer may name her by a number.
     fn check_removals(&self, principal: &Principal, token: &str) -> Result<(), Failure> {
         let removed = &self.keys.removed_users;
@@ -35,7 +65,8 @@ impl<T> KeyIdentity<T> {
         }
         let domain = principal.trust_domain();
         let prefix = self.keys.prefix_of(principal);
-        (self.addresses)(token)
+        (self.account)(token)
+            .addresses
             .iter()
             // An address that is too long for an ID cannot have been removed.
             .filter_map(|address| CallerId::external_user(domain, prefix, address).ok())
@@ -51,18 +82,25 @@ impl<T: Identity> Identity for KeyIdentity<T> {
                 let principal = self.tokens.identify(token, now_ms)?;
                 let token = token.unwrap_or_default();
                 if principal.has_oauth_token() {
-                    let addresses = &self.keys.addresses;
-                    let name = principal.name();
-                    addresses.note(name, token, now_ms, self.addresses, self.unverified_address);
+                    self.admit(&principal, token, now_ms)?;
+                } else {
+                    self.check_removals(&principal, token)?;
+                    self.check_agent(&principal)?;
                 }
-                self.check_removals(&principal, token)?;
-                Ok(principal)
+                Ok(self.keys.with_addresses(principal))
             }
         }
     }
 
     fn check_user(&self, user: &Principal) -> Result<(), Failure> {
         self.keys.removed_users.check(user.svid(), || u64::MAX)
+    }
+
+    fn check_agent(&self, caller: &Principal) -> Result<(), Failure> {
+        match caller.kind() {
+            PrincipalKind::Agent => self.keys.check_agent(caller.svid()),
+            _ => Ok(()),
+        }
     }
 
     fn removed_users(&self, since_ms: u64) -> Vec<(String, u64)> {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use kgents_ports::principal::{API_KEY_FACT, Principal, removed};
 use kgents_records::store::Store;
 use kgents_storage_api::Documents;
+use kgents_types::caller::PrincipalKind;
 use kgents_types::{Failure, FailureKind, Payload};
 use parking_lot::{Mutex, RwLock};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -15,7 +16,9 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
 use crate::addresses::Addresses;
+use crate::deleted_agents::{self, IsDeleted};
 use crate::key::{ApiKey, CreatedKey, ID_BYTES, ID_PREFIX, KEY_PREFIX, NewKey, Status};
+use crate::login_names::LoginNames;
 use crate::removals::RemovedUsers;
 use crate::revocations::{Revocation, Revocations};
 use crate::suspension::Suspension;
@@ -44,6 +47,9 @@ pub struct ApiKeys {
     pub removed_users: RemovedUsers,
     /// The email addresses under which users have logged in.
     pub addresses: Addresses,
+    /// The account at the issuer that each user's name belongs to.
+    pub login_names: LoginNames,
+    is_deleted_agent: IsDeleted,
     settings: Settings,
     store: Arc<Store>,
     /// Never locked during I/O.
@@ -142,12 +148,31 @@ impl ApiKeys {
         }
         Ok(Self {
             addresses: Addresses::open(&settings.documents, &settings.trust_domain)?,
+            login_names: LoginNames::open(&settings.documents)?,
             removed_users,
+            is_deleted_agent: Box::new(|_| false),
             settings,
             store,
             entries: RwLock::new(entries),
             revocations: Mutex::new(revocations),
         })
+    }
+
+    /// Refuses the credentials of each calling agent while `is_deleted` holds for its name.
+    #[must_use]
+    pub fn with_deleted_agents(
+        self,
+        is_deleted: impl Fn(&str) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            is_deleted_agent: Box::new(is_deleted),
+            ..self
+        }
+    }
+
+    /// Fails if this SPIFFE ID is an agent whose card was deleted.
+    pub(crate) fn check_agent(&self, svid: &str) -> Result<(), Failure> {
+        deleted_agents::check(&self.is_deleted_agent, svid, &self.settings.trust_domain)
     }
 
     /// Returns the caller that `key` authenticates, and notes the use in memory.
@@ -181,7 +206,9 @@ impl ApiKeys {
         self.removed_users
             .check(&key.subject, || key.created_ms)
             .map_err(|failure| failure.fact(API_KEY_FACT, key.id.as_str()))?;
-        entry.check(now_ms)
+        entry.check(now_ms)?;
+        self.check_agent(&key.subject)
+            .map_err(|failure| failure.fact(API_KEY_FACT, key.id.as_str()))
     }
 
     /// The prefix that an identity provider has given to a user's name.
@@ -189,6 +216,15 @@ impl ApiKeys {
         let mut prefixes = self.settings.reserved_prefixes.iter();
         let prefix = prefixes.find(|prefix| user.name().starts_with(*prefix));
         prefix.map_or("", String::as_str)
+    }
+
+    /// Adds the email addresses under which policies and Budgets may name a user of this cluster.
+    pub fn with_addresses(&self, user: Principal) -> Principal {
+        if user.kind() != PrincipalKind::User || user.entity() != user.name() {
+            return user;
+        }
+        let addresses = self.addresses.of(user.name(), self.prefix_of(&user));
+        user.with_addresses(addresses)
     }
 
     /// Returns the key with this id.
@@ -224,6 +260,10 @@ impl ApiKeys {
             failure.kind = FailureKind::Refused;
             return Err(failure);
         }
+        self.check_agent(principal.svid()).map_err(|mut failure| {
+            failure.kind = FailureKind::Refused;
+            failure
+        })?;
         let digits = random_hex::<ID_BYTES>()?;
         Ok(CreatedKey {
             key: format!("{KEY_PREFIX}{digits}_{}", random_hex::<SECRET_BYTES>()?),

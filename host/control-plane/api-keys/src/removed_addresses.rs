@@ -8,7 +8,7 @@ use std::io;
 
 use kgents_storage_api::Documents;
 use kgents_types::caller::{
-    CallerId, CallerRef, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, display_name, local_user,
+    CallerId, CallerRef, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, folded_name,
 };
 use kgents_types::{Failure, FailureKind};
 use parking_lot::{Mutex, RwLock};
@@ -54,7 +54,7 @@ pub struct Unreached {
     pub is_refused: bool,
 }
 
-/// The contents of the file, by [`key`].
+/// The contents of the file, by [`folded_name`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AddressChanges(BTreeMap<String, AddressChange>);
 
@@ -69,7 +69,7 @@ impl AddressChanges {
 
     /// Adds a change, unless its address has a later one of the opposite kind.
     pub fn add(&mut self, mut change: AddressChange) {
-        let key = key(&local_user(&change.address));
+        let key = folded_name(&change.address);
         match self.0.get(&key) {
             Some(last) if last.is_removed == change.is_removed => {
                 change.asked_ms = change.asked_ms.max(last.asked_ms);
@@ -105,18 +105,6 @@ impl AddressChanges {
     }
 }
 
-/// The form in which a name in policies is compared. A look-alike such as the Kelvin sign shares
-/// only the lower case of a letter, and stays distinct.
-fn key(name: &str) -> String {
-    let address = display_name(name);
-    let lower = address.to_lowercase();
-    if lower.to_uppercase() == address.to_uppercase() {
-        lower
-    } else {
-        address.to_ascii_lowercase()
-    }
-}
-
 /// The removed addresses of a running mesh.
 pub struct RemovedAddresses {
     documents: Documents,
@@ -144,7 +132,7 @@ impl RemovedAddresses {
 
     /// The latest change of an address, in any letter case.
     pub fn get(&self, address: &str) -> Option<AddressChange> {
-        let key = key(&local_user(address));
+        let key = folded_name(address);
         self.current.read().0.get(&key).cloned()
     }
 
@@ -154,7 +142,7 @@ impl RemovedAddresses {
         let prefixes = self.prefixes.iter();
         prefixes
             .filter_map(|prefix| user.name().strip_prefix(prefix.as_str()))
-            .filter_map(|name| current.0.get(&key(name)))
+            .filter_map(|name| current.0.get(&folded_name(name)))
             .find(|change| change.is_removed)
             .map(|change| change.address.clone())
     }
@@ -162,7 +150,7 @@ impl RemovedAddresses {
     /// The IDs that an address can have in a trust domain, as typed and in lower case.
     pub fn ids_in(&self, trust_domain: &str, address: &str) -> Vec<CallerId> {
         let mut ids = Vec::new();
-        for spelling in [address.to_ascii_lowercase(), key(&local_user(address))] {
+        for spelling in [address.to_ascii_lowercase(), folded_name(address)] {
             for prefix in &self.prefixes {
                 // With a prefix the name can be too long, and then no user has it.
                 let id = CallerId::external_user(trust_domain, prefix, &spelling).ok();
@@ -199,7 +187,7 @@ impl RemovedAddresses {
         notes: Vec<(u64, String)>,
     ) -> Result<(), Failure> {
         self.edit(|changes| {
-            let stored = changes.0.get_mut(&key(&local_user(&change.address)));
+            let stored = changes.0.get_mut(&folded_name(&change.address));
             let is_same = |stored: &&mut AddressChange| {
                 stored.is_removed == change.is_removed && stored.asked_ms == change.asked_ms
             };

@@ -1,5 +1,7 @@
 //! `oauth` in mesh.yaml: an external authorization server.
 
+mod public;
+
 use std::collections::BTreeMap;
 
 use kgents_types::caller::OAUTH_PREFIX_DEFAULT;

@@ -3,9 +3,11 @@
 use super::{Generation, PolicyStore};
 use kgents_directory::Agent;
 use kgents_engine::deciders::policy::{Attribute, Kind, Query, Subject, Value};
-use kgents_ports::principal::{Chain, Principal};
+use kgents_ports::principal::{AddressProof, Chain, Principal};
 use kgents_ports::{Action, Item, PolicyRequest, Resource};
-use kgents_types::caller::PrincipalKind;
+use kgents_types::caller::{
+    KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, POSSIBLE_GROUP, PrincipalKind, is_name_key,
+};
 
 /// The group of every authenticated local principal except reflexes.
 const EVERYONE: &str = "everyone";
@@ -110,12 +112,7 @@ impl PolicyStore {
         let groups = match principal.home_cluster() {
             _ if !principal.is_identified() || kind == Kind::Reflex => Vec::new(),
             Some(home) => vec![format!("cluster.{}", home.name), CLUSTERS.to_owned()],
-            None => principal
-                .groups()
-                .iter()
-                .cloned()
-                .chain([EVERYONE.to_owned()])
-                .collect(),
+            None => local_groups(principal),
         };
         let home = principal.home_cluster();
         let (cluster, region) = home.map_or((&self.cluster, &self.region), |home| {
@@ -141,6 +138,39 @@ impl PolicyStore {
             attributes,
         }
     }
+}
+
+/// The groups of an authenticated caller of this cluster, as `wit/policy` specifies.
+fn local_groups(principal: &Principal) -> Vec<String> {
+    let possibly = |group: &str| format!("{POSSIBLE_GROUP}{group}");
+    // A token must not name the group that stands for another user.
+    let listed = principal.groups().iter().filter(|name| !is_name_key(name));
+    let mut groups: Vec<String> = listed.clone().cloned().collect();
+    groups.push(if principal.has_public_account() {
+        possibly(EVERYONE)
+    } else {
+        EVERYONE.to_owned()
+    });
+    // A `forbid` of a mailing list's address holds without the issuer's prefix, and in lower case.
+    for group in listed.filter(|name| name.contains('@')) {
+        let prefixes = ["", OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX];
+        for name in prefixes
+            .iter()
+            .filter_map(|prefix| group.strip_prefix(prefix))
+        {
+            let spellings = [name.to_owned(), name.to_lowercase()];
+            let others = spellings.iter().filter(|other| *other != group);
+            groups.extend(others.map(|other| possibly(other)));
+        }
+    }
+    groups.extend(principal.addresses().iter().map(|address| {
+        if address.proof == AddressProof::Verified {
+            address.key.clone()
+        } else {
+            possibly(&address.key)
+        }
+    }));
+    groups
 }
 
 /// Whether the action's context has the chain.

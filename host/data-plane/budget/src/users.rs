@@ -6,8 +6,11 @@
 
 use std::sync::Arc;
 
-use kgents_ports::principal::Principal;
-use kgents_types::caller::{PrincipalKind, USER_ACCOUNT_PREFIX, removal_id, user_account};
+use kgents_ports::principal::{AddressProof, Principal};
+use kgents_types::caller::{
+    PrincipalKind, USER_ACCOUNT_PREFIX, address_key, address_keys, is_address, is_spiffe_id,
+    removal_id, user_account,
+};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
@@ -55,10 +58,23 @@ impl Account {
 }
 
 impl Ledger {
+    /// Makes `account` pay for the user whom its budget names. An email address is one person,
+    /// wherever she logs in.
+    pub(super) fn add_payer(&mut self, user: &str, account: &str) {
+        let address = is_address(user).then(|| address_key(user));
+        for key in [removal_id(user).into_owned()].into_iter().chain(address) {
+            self.payers.entry(key).or_insert_with(|| account.to_owned());
+        }
+    }
+
     /// The account that pays for a user; `None` for other callers, and if that is the mesh's.
     pub(super) fn user_payer(&self, principal: &Principal) -> Option<SmolStr> {
         let user = (principal.kind() == PrincipalKind::User).then(|| principal.entity())?;
-        match self.own_account(user) {
+        // Anyone could enter another's unverified address, to spend from her budget.
+        let addresses = principal.addresses().iter();
+        let mut addresses = addresses.filter(|address| address.proof != AddressProof::Unverified);
+        let by_address = addresses.find_map(|address| self.payers.get(&address.key));
+        match self.own_account(user).or(by_address.map(String::as_str)) {
             Some(account) => Some(account.into()),
             None => self.per_user().map(|_| user_account(user)),
         }
@@ -70,7 +86,13 @@ impl Ledger {
             account.is_funded() && account.terms.owner.is_none() && user != MESH_ACCOUNT
         });
         let assigned = self.payers.get(&*removal_id(user)).map(String::as_str);
-        assigned.or(is_named.then_some(user))
+        let by_address = || {
+            let is_local = !self.payers.is_empty() && !is_spiffe_id(user);
+            let keys = is_local.then(|| address_keys(user))?;
+            keys.iter()
+                .find_map(|key| self.payers.get(key).map(String::as_str))
+        };
+        assigned.or_else(by_address).or(is_named.then_some(user))
     }
 
     fn per_user(&self) -> Option<(&Account, PerUser)> {

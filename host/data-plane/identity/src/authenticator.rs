@@ -67,6 +67,7 @@ mod tests {
         let settings = IssuerSettings {
             groups: None,
             required_claims: Default::default(),
+            is_public: false,
             expects_groups: false,
             issuer: "https://login.example".to_owned(),
             keys: IssuerKeys::Known(JwkSet::default()),

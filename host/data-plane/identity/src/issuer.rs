@@ -64,6 +64,8 @@ pub struct IssuerSettings {
     pub expects_groups: bool,
     /// The claims that a token must have, each with its accepted values. `*` accepts any.
     pub required_claims: BTreeMap<String, Vec<String>>,
+    /// Whether anyone can get such a token. Its users are then not in the group `everyone`.
+    pub is_public: bool,
     /// The prefix added to the names of its users and groups.
     pub prefix: String,
 }
@@ -426,6 +428,7 @@ mod tests {
         let settings = IssuerSettings {
             groups: None,
             required_claims: Default::default(),
+            is_public: false,
             expects_groups: false,
             issuer: ISSUER.to_owned(),
             keys: IssuerKeys::Known(JwkSet { keys: vec![jwk] }),

@@ -42,6 +42,7 @@ impl ServiceAccounts {
             subject: String::new(),
             groups: None,
             required_claims: Default::default(),
+            is_public: false,
             expects_groups: false,
             prefix: String::new(),
         };

@@ -8,7 +8,7 @@
 //! - OAuth users get a name prefix. Otherwise anyone who can choose a name at the OAuth server
 //!   could impersonate the operator.
 
-mod addresses;
+mod account;
 mod authenticator;
 mod authority;
 mod es512;
@@ -19,7 +19,7 @@ pub mod keyring;
 pub mod kubernetes;
 mod user;
 
-pub use addresses::{addresses, unverified_address};
+pub use account::account;
 pub use authenticator::Authenticator;
 pub use authority::{Authority, Error, Grant, TTL_MAX};
 pub use issuer::{Issuer, IssuerKeys, IssuerSettings};

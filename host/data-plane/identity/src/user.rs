@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use jsonwebtoken::dangerous::insecure_decode_claims;
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{PUBLIC_ACCOUNT, Principal};
 use kgents_types::Failure;
 use kgents_types::caller::CallerId;
 use serde_json::{Map, Value};
@@ -39,7 +39,8 @@ impl Issuer {
     }
 
     fn prefixed_groups(&self, claims: &Map<String, Value>, is_expected: bool) -> Vec<String> {
-        let groups = groups::of(claims, self.settings.groups.as_deref(), is_expected);
+        let mut groups = groups::of(claims, self.settings.groups.as_deref(), is_expected);
+        groups.extend(self.settings.is_public.then(|| PUBLIC_ACCOUNT.to_owned()));
         let prefixed = |group: &String| format!("{}{group}", self.settings.prefix);
         groups.iter().map(prefixed).collect()
     }

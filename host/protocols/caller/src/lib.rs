@@ -8,12 +8,14 @@
 //! | Owner | `user/ada_40example.com` | stored tasks, keys and conversations | [`PrincipalKind::owner`] |
 //! | Account | `users/ada_40example.com` | default budgets | [`user_account`] |
 //! | Display name | `ada@example.com` | text for people | [`display_name`], [`display`] |
+//! | Address key | `(address) 9f86d081…` | matching an email address in a policy or a Budget | [`address_key`] |
 //! | Typed name | any of `ada@example.com`, the Cedar ID and the SPIFFE ID | commands, queries | [`CallerName`] |
 //!
 //! Invariants: distinct callers have distinct SPIFFE IDs and Cedar IDs. A display name has no
 //! control character, space, backtick, double quote or angle bracket, and is accepted as a typed name.
 //! No I/O; builds for WebAssembly.
 
+mod address;
 mod display;
 mod error;
 mod escape;
@@ -21,6 +23,9 @@ mod id;
 mod kind;
 mod typed;
 
+pub use address::{
+    POSSIBLE_GROUP, address_key, address_keys, folded_name, id_key, is_address, is_name_key,
+};
 pub use display::{
     display, display_account, display_name, display_path, is_same_person, shell_word,
 };

@@ -2,6 +2,23 @@
 
 use serde::{Deserialize, Serialize};
 
+/// What a verified token says about its user's account at the issuer.
+#[derive(Clone, Debug, Default)]
+pub struct IssuerAccount {
+    /// The issuer.
+    pub issuer: String,
+    /// The account's permanent ID there, which is usually its `sub`.
+    pub id: Option<String>,
+    /// Whether the issuer can give the user's name in the mesh to another account.
+    pub has_reusable_name: bool,
+    /// Its email addresses. A user may be able to choose them.
+    pub addresses: Vec<String>,
+    /// The one of those that the issuer vouches for.
+    pub verified: Option<String>,
+    /// The one of those that the issuer says it has not verified.
+    pub unverified: Option<String>,
+}
+
 /// The body of `POST /login/begin`.
 #[derive(Serialize, Deserialize)]
 pub struct Begin {

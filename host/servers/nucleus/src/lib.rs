@@ -184,13 +184,14 @@ impl Nucleus {
             None => SessionFiles::in_data_folder(settings.state.data_dir()),
         };
         let issuer = settings.issuer.clone();
+        let subject = issuer.as_ref().map(|issuer| issuer.subject.clone());
+        let subject = subject.unwrap_or_default();
         let issuer = issuer.map(|issuer| Arc::new(Issuer::new(issuer, &settings.trust_domain)));
         let service_accounts = Arc::new(ServiceAccounts::default());
         let identity = Arc::new(KeyIdentity {
             keys: Arc::clone(&api_keys),
             issued_ms: kgents_identity::kubernetes::issued_ms,
-            addresses: kgents_identity::addresses,
-            unverified_address: kgents_identity::unverified_address,
+            account: Box::new(move |token| kgents_identity::account(token, &subject)),
             tokens: Authenticator {
                 authority: Arc::clone(&state.authority),
                 issuer: issuer.clone(),

@@ -192,6 +192,7 @@ fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
         trust_domain,
         cluster,
         user_prefixes: &kgents_admin::context::user_prefixes(&content.mesh),
+        users: None,
         exchange: None,
         models: None,
         enforces_delegation: content.mesh.delegation.enforce,

@@ -31,6 +31,11 @@ struct Row {
     used_ms: Option<u64>,
 }
 
+/// The tombstone of an owner that is not one already.
+fn first_tombstone(owner: &TaskOwner) -> Option<TaskOwner> {
+    owner.tombstone().filter(|_| !owner.is_tombstone())
+}
+
 impl Store {
     /// Sweeps the page after the key `after`. Returns the expired owners, and the key to continue
     /// after unless the table has ended.
@@ -93,17 +98,18 @@ impl Store {
                 .iter()
                 .map(|(key, row)| TASKS.put(key, encode(row))),
         );
-        self.commit_expiry(changes, &expired)?;
+        self.commit_expiry(changes, &expired, first_tombstone)?;
         Ok((
             expired,
             keys.get(PAGE_ROWS - 1).map(|key| (*key).to_owned()),
         ))
     }
 
-    /// Expires the owners that `is_ended` selects, whatever their age. Returns them.
+    /// Replaces the owners that `is_ended` selects by their `tombstone`, whatever their age. Returns them.
     pub(crate) fn end_owners(
         &self,
         is_ended: impl Fn(&TaskOwner) -> bool,
+        tombstone: fn(&TaskOwner) -> Option<TaskOwner>,
     ) -> Result<Vec<TaskOwner>, Error> {
         let mut after = None::<String>;
         let mut all = Vec::new();
@@ -112,10 +118,10 @@ impl Store {
             let page = self.tables.rows_after(TASKS, after.as_deref(), PAGE_ROWS)?;
             let ended = page.iter().filter_map(|(key, row)| {
                 let owner: TaskOwner = decode(key, row).ok()?;
-                (!owner.is_tombstone() && is_ended(&owner)).then(|| (TASKS.delete(key), owner))
+                is_ended(&owner).then(|| (TASKS.delete(key), owner))
             });
             let (changes, ended): (Vec<_>, Vec<_>) = ended.unzip();
-            self.commit_expiry(changes, &ended)?;
+            self.commit_expiry(changes, &ended, tombstone)?;
             all.extend(ended);
             after = page.get(PAGE_ROWS - 1).map(|(key, _)| key.clone());
             if after.is_none() {
@@ -125,7 +131,12 @@ impl Store {
     }
 
     /// Commits `changes`, which delete the rows of `expired`, with the tombstones that these need.
-    fn commit_expiry(&self, mut changes: Vec<Change>, expired: &[TaskOwner]) -> Result<(), Error> {
+    fn commit_expiry(
+        &self,
+        mut changes: Vec<Change>,
+        expired: &[TaskOwner],
+        tombstone: fn(&TaskOwner) -> Option<TaskOwner>,
+    ) -> Result<(), Error> {
         let callers = owners::read(&*self.tables, CALLERS, expired.iter().map(owners::task_key))?;
         let mut tombstones = Vec::new();
         for owner in expired {
@@ -140,7 +151,7 @@ impl Store {
                 Some(_) => changes.push(CALLERS.delete(task)),
                 None => {}
             }
-            tombstones.extend(owner.tombstone().filter(|_| !owner.is_tombstone()));
+            tombstones.extend(tombstone(owner));
         }
         // INVARIANT: one commit, so that a conversation is never without a row.
         changes.extend(owners::changes(&*self.tables, &tombstones)?.0);

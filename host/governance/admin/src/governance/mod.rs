@@ -117,6 +117,7 @@ impl Governance {
             connections: Arc::clone(&retention.connections),
             push: Arc::clone(&retention.push),
             store: Arc::clone(&retention.store),
+            journal: Arc::clone(&retention.journal),
             changing: Arc::default(),
         };
         let retention = Arc::new(Retention::new(retention)?);

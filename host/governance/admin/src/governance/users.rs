@@ -6,6 +6,7 @@
 //! that were down.
 
 mod clusters;
+mod new_owner;
 mod repeats;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,7 @@ use kgents_ports::blocking;
 use kgents_ports::ownership::caller;
 use kgents_ports::principal::Principal;
 use kgents_push::Push;
+use kgents_records::journal::Journal;
 use kgents_records::store::Store;
 use kgents_types::audit::ActionType;
 use kgents_types::caller::{CallerId, PrincipalKind, display_path, local_user};
@@ -45,6 +47,7 @@ pub(crate) struct UserService {
     pub connections: Arc<Connections>,
     pub push: Arc<Push>,
     pub store: Arc<Store>,
+    pub journal: Arc<Journal>,
     /// Held while a removal or a readmission is ordered and stored.
     pub changing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -132,9 +135,13 @@ impl UserService {
             self.require_removed(&user, &request.user)?;
         }
         let change = self.next_change(principal, &user, false, request.asked_ms)?;
-        let description = self.describe(&user, "");
+        let items = if request.new_owner { "; new owner" } else { "" };
+        let description = self.describe(&user, items);
         interaction.set_operation(description.clone());
         self.context.record_intent(interaction).await?;
+        if request.new_owner {
+            self.release_names(&user, &request.user).await?;
+        }
         if let Some(removed_ms) = self.removed_ms(&user) {
             // A token has its time in whole seconds, so one from the removal's second is refused.
             let wait_ms = (removed_ms / 1000 * 1000 + 1000).saturating_sub(self.context.now_ms());
@@ -151,7 +158,12 @@ impl UserService {
         .await?;
         drop(changing);
         let policies = user.grant_ids().into_iter().chain(user.others.clone());
-        let notes = policies.map(|name| format!("`{name}` applies to her again"));
+        let whom = if request.new_owner {
+            "the new owner"
+        } else {
+            "her again"
+        };
+        let notes = policies.map(|name| format!("`{name}` applies to {whom}"));
         let notes = notes.chain(user.doubts.clone());
         let mut readmitted = ReadmittedUser {
             users: self.names(&user),

@@ -9,7 +9,6 @@ use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::Failure;
-use kgents_types::caller::removal_id;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -124,7 +123,8 @@ impl Monitor {
         };
         let balance = PolicyRequest::new(Action::Balance, Resource::Account(&name));
         let is_default = user_of(&name).is_some();
-        let is_named = account.terms.user.as_deref().map(removal_id) == Some(removal_id(caller));
+        // A budget with a user pays only for her.
+        let is_named = account.terms.user.is_some();
         let is_own = is_default || name == caller || is_named;
         let shows_limits = account.is_funded() && (is_own || context.may(principal, balance)?);
         let rows = account

@@ -12,9 +12,11 @@ use kgents_config::Problems;
 use kgents_config::policy_tests::{self, Question};
 use kgents_directory::{Agent, Origin, SignatureStatus};
 use kgents_exchange::Exchange;
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{Address, AddressProof, Principal};
 use kgents_ports::{Action, DependsOn, Item, Policy as _, PolicyDecision, PolicyRequest, Resource};
-use kgents_types::caller::{USER_ACCOUNT_PREFIX, local_user, user_account};
+use kgents_types::caller::{
+    USER_ACCOUNT_PREFIX, address_key, is_address, local_user, user_account,
+};
 use kgents_types::json::clip;
 use kgents_types::validate::invalid;
 use kgents_types::{Binding, Failure};
@@ -37,6 +39,8 @@ pub struct Context<'a> {
     pub trust_domain: &'a str,
     /// The result of [`crate::context::user_prefixes`].
     pub user_prefixes: &'a [String],
+    /// Supplies the email addresses of single sign-on users. Tests know only those in names.
+    pub users: Option<&'a kgents_api_keys::ApiKeys>,
     /// The cluster's name.
     pub cluster: &'a str,
     /// Supplies the servers' tools. Tests have none, so they do not depend on a server being up.
@@ -66,6 +70,7 @@ impl<'a> Context<'a> {
             agents: Box::new(move |name| directory.agent(name).cloned()),
             trust_domain: handles.context.trust_domain(),
             user_prefixes: &handles.context.user_prefixes,
+            users: Some(&handles.api_keys),
             cluster: handles.context.cluster(),
             exchange: None,
             models: None,
@@ -73,14 +78,35 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// A caller in these groups, with the addresses that its requests would have.
+    pub(crate) fn member(&self, caller: Principal, groups: Vec<String>) -> Principal {
+        let caller = caller.in_groups(groups);
+        match self.users {
+            Some(users) => users.with_addresses(caller),
+            None => caller.clone().with_addresses(self.address_in_name(&caller)),
+        }
+    }
+
+    /// The address after the issuer's prefix in a user's name.
+    fn address_in_name(&self, user: &Principal) -> Vec<Address> {
+        let prefixes = self.user_prefixes.iter();
+        let names = prefixes.filter_map(|prefix| user.entity().strip_prefix(prefix.as_str()));
+        let address = |name| Address {
+            key: address_key(name),
+            proof: AddressProof::Verified,
+        };
+        names.filter(|name| is_address(name)).map(address).collect()
+    }
+
     /// Evaluates a request as the mesh would, without making it.
     ///
     /// # Errors
     /// For an unknown action or an invalid principal, and when the decider fails.
     pub fn explain(&self, question: &Question) -> Result<Explanation, Failure> {
-        let principal = self
-            .principal(&question.principal)?
-            .in_groups(question.groups.clone());
+        let principal = self.member(
+            self.principal(&question.principal)?,
+            question.groups.clone(),
+        );
         let class = question.data_class.as_deref();
         let principal = class.into_iter().fold(principal, Principal::declaring);
         self.explain_for(&self.with_chain(principal, question)?, question)

@@ -39,6 +39,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSett
         keys: read(oauth, config.mesh_dir.as_deref().unwrap_or(Path::new(".")))?,
         groups,
         required_claims: oauth.required_values(),
+        is_public: oauth.missing_restriction().is_some(),
         expects_groups: oauth.scopes.iter().any(|scope| scope == "groups"),
         audience,
         addresses: base_urls(config, listen),

@@ -6,28 +6,6 @@ use crate::exit::Failure;
 use crate::up;
 use kgents_config::oauth::OAuth;
 
-/// Issuers at which anyone can get an account or a token, each with the claim that names an organization.
-const PUBLIC_ISSUERS: [(&str, &str); 8] = [
-    ("accounts.google.com", "hd"),
-    ("appleid.apple.com", "sub"),
-    ("gitlab.com", "groups_direct"),
-    ("huggingface.co", "sub"),
-    ("login.salesforce.com", "sub"),
-    ("slack.com", "https://slack.com/team_id"),
-    ("token.actions.githubusercontent.com", "repository_owner"),
-    ("www.linkedin.com", "sub"),
-];
-/// The Entra tenants that are not one organization's. The last two hold private accounts.
-const SHARED_TENANTS: [&str; 5] = [
-    "common",
-    "organizations",
-    "{tenantid}",
-    "consumers",
-    "9188040d-6c67-4c5b-b112-36a304b66dad",
-];
-/// A stranger's token has these claims too.
-const COMMON_CLAIMS: [&str; 5] = ["email_verified", "iss", "aud", "azp", "ver"];
-
 /// Reports the errors with which `kgents up` would refuse to start, an issuer that lets the public
 /// in, and required claims that keep everyone out.
 pub fn findings(config: &Config) -> Vec<Finding> {
@@ -66,26 +44,13 @@ fn unmeetable_claim(name: &str, accepted: &[String]) -> Option<Finding> {
 }
 
 fn public_issuer(oauth: &OAuth) -> Option<Finding> {
+    let claim = oauth.missing_restriction()?;
     let issuer = oauth.issuer.get();
-    let lowercase = issuer.to_lowercase();
-    let mut segments = lowercase.split('/').skip(2);
-    let host = segments.next()?;
-    let tenant = segments.next().unwrap_or_default();
-    let is_entra = host.starts_with("login.microsoftonline.") || host == "sts.windows.net";
-    let fix = if is_entra && SHARED_TENANTS.contains(&tenant) {
-        format!("use your own tenant's issuer, https://{host}/TENANT_ID/v2.0")
-    } else {
-        let (_, claim) = PUBLIC_ISSUERS.iter().find(|(public, _)| *public == host)?;
-        let restricts = |(name, values): (String, Vec<String>)| {
-            !COMMON_CLAIMS.contains(&name.as_str()) && values.iter().all(|value| value != "*")
-        };
-        if oauth.required_values().into_iter().any(restricts) {
-            return None;
-        }
-        format!("set `oauth.required_claims` in mesh.yaml, such as {{{claim}: YOURS}}")
-    };
-    let message = format!(
-        "`{issuer}` lets the public in: anyone with an account there would be in the group `everyone`"
+    let message =
+        format!("`{issuer}` lets the public in, so its users are not in the group `everyone`");
+    let fix = format!(
+        "use your organization's own issuer, or set `oauth.required_claims` in mesh.yaml, such as \
+         {{{claim}: YOURS}}"
     );
     Some(Finding::warn("trust", message, fix))
 }

@@ -1,10 +1,12 @@
 //! Completes a failure for the caller: its event, its agent, and the name that was meant.
 
 use crate::request_path::Interaction;
+use crate::request_path::admission::policy::{Granted, grant_command};
 use crate::request_path::audit_context::NO_NAME;
 use kgents_ports::principal::{Principal, UNKNOWN_GROUPS_HINT};
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::audit::ActionType;
+use kgents_types::caller::PrincipalKind;
 use kgents_types::spelling::similar;
 use kgents_types::{Failure, FailureKind};
 
@@ -33,20 +35,21 @@ impl Interaction {
                 .judgement
                 .as_ref()
                 .is_some_and(|decision| !decision.allowed);
-        if is_refusal
-            && context
-                .caller
-                .principal
-                .as_ref()
-                .is_some_and(Principal::has_unknown_groups)
-        {
+        let refused = context.caller.principal.as_ref().filter(|_| is_refusal);
+        if refused.is_some_and(Principal::has_unknown_groups) {
             failure = failure.hint(UNKNOWN_GROUPS_HINT);
+        } else if refused.is_some_and(|caller| caller.origin().has_public_account()) {
+            failure = failure.hint(
+                "anyone can get an account at this user's issuer, so she is not in `everyone`; grant \
+                 her access by name, or set `oauth.required_claims` in mesh.yaml",
+            );
         }
         failure.in_call(&context.event, context.action.agent.as_deref().or(target))
     }
 
     /// If the addressed agent is unknown or hidden, suggests a similar one that the caller may list.
-    pub(super) fn suggest_agent(&self, failure: Failure) -> Failure {
+    /// A calling agent also learns which grant it would need.
+    pub(super) fn suggest_agent(&self, mut failure: Failure) -> Failure {
         let is_about_target = failure.kind == FailureKind::UnknownAgent
             && failure == kgents_directory::unknown(&self.context.action.target);
         let Some(principal) = self
@@ -58,6 +61,12 @@ impl Interaction {
         else {
             return failure;
         };
+        if principal.kind() == PrincipalKind::Agent && principal.home_cluster().is_none() {
+            let command = grant_command(principal, Granted::Agent, &self.context.action.target);
+            failure = failure.hint(format!(
+                "if that agent exists, the caller needs a grant: an operator can run `{command}`"
+            ));
+        }
         let directory = self.exchange.catalog.directory();
         let may_list = |name: &&str| {
             directory.agent(name).is_some_and(|agent| {

@@ -323,7 +323,11 @@ fn call_of(change: &AddressChange) -> AdminCall {
         });
         AdminCall::new(AdminOperation::RemoveUser, Some(body))
     } else {
-        let body = Payload::of(&UserToReadmit { user, asked_ms });
+        let body = Payload::of(&UserToReadmit {
+            user,
+            new_owner: false,
+            asked_ms,
+        });
         AdminCall::new(AdminOperation::ReadmitUser, Some(body))
     }
 }

@@ -23,6 +23,10 @@ pub struct UserToRemove {
 pub struct UserToReadmit {
     /// Her name, email address or SPIFFE ID. Only an address reaches the other clusters.
     pub user: String,
+    /// Whether the name passes to the next account at the issuer that logs in with it. That account
+    /// gets none of her tasks and conversations. It applies only in this cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub new_owner: bool,
     /// Only between clusters: when the administrator asked, in milliseconds since the epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked_ms: Option<u64>,

@@ -184,7 +184,8 @@ impl Viewer {
                 return Ok(visitor.with_home_cluster(HomeCluster { name, region }));
             }
         }
-        Ok(principal.in_groups(groups))
+        let keys = &self.handles.api_keys;
+        Ok(keys.with_addresses(principal.in_groups(groups)))
     }
 
     /// The caller's principals: one for each set of groups on its API keys, with `groups` added.

@@ -29,7 +29,7 @@ impl Context<'_> {
             };
         };
         let origin = self.principal(origin)?;
-        let mut earlier = vec![origin.in_groups(question.on_behalf_of_groups.clone())];
+        let mut earlier = vec![self.member(origin, question.on_behalf_of_groups.clone())];
         for name in &question.via {
             let kind = if name.contains(':') { "" } else { "agent:" };
             earlier.push(self.principal(&format!("{kind}{name}"))?);
@@ -73,7 +73,9 @@ impl Context<'_> {
             Some(chain) if chain.origin.kind() == PrincipalKind::Reflex => chain.via.first()?,
             _ => principal.origin(),
         };
-        (is_enforced && first.kind() == PrincipalKind::Agent).then_some(first)
+        // A model call needs no permit of the earlier callers.
+        let is_needed = target.is_some() || first.svid() == principal.svid();
+        (is_enforced && is_needed && first.kind() == PrincipalKind::Agent).then_some(first)
     }
 
     /// Turns an allowed call into a denial if its first agent may not act alone.

@@ -182,13 +182,13 @@ impl<'a> Comparison<'a> {
                 .unwrap_or_else(|_| Principal::anonymous(self.trust_domain))
         };
         let [own, of_origin] = groups.map(<[String]>::to_vec);
-        let mut principal = parse(&request.caller).in_groups(own);
+        let mut principal = self.context.member(parse(&request.caller), own);
         if let Some((name, region)) = request.home.clone() {
             principal = principal.with_home_cluster(HomeCluster { name, region });
         }
         let mut earlier: Vec<Principal> = request.earlier.iter().map(parse).collect();
         if let Some(origin) = earlier.first_mut() {
-            *origin = origin.clone().in_groups(of_origin);
+            *origin = self.context.member(origin.clone(), of_origin);
             if let Some(name) = request.origin_cluster.clone() {
                 let home = request.home.clone().filter(|(home, _)| *home == name);
                 let region = home.and_then(|(_, region)| region);
