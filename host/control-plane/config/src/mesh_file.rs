@@ -317,9 +317,8 @@ pub struct Limits {
     /// times as large, up to 64 MiB.
     #[schemars(range(min = 1024, max = 67_108_864))]
     pub body: u64,
-    /// The most tokens that one call of an agent can reserve or be charged. If an agent reports
-    /// more, the mesh charges this many and records an anomaly. The usage that a model provider
-    /// reports has no such limit.
+    /// The most tokens that one call can reserve or be charged at a tenant's agent, or at one that no
+    /// administrator has added. If it reports more, the mesh charges this many and records an anomaly.
     #[schemars(range(min = 1))]
     pub claim_tokens: u64,
 }

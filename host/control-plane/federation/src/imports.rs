@@ -283,9 +283,9 @@ fn candidate(item: &[u8], member: &Member, revision: u64) -> Result<Candidate, S
     }
     let cluster = member.name.as_str().into();
     let read = export.agent.agent(&name, revision, &cluster);
-    let mut card = read
-        .map_err(|failure| format!("`{name}` is not imported: {}", failure.message))?
-        .card;
+    let exported =
+        read.map_err(|failure| format!("`{name}` is not imported: {}", failure.message))?;
+    let mut card = exported.card;
     // The mesh then polls the agent's tasks, instead of giving it a webhook.
     card.pushes = false;
     card.has_extended = false;
@@ -299,6 +299,7 @@ fn candidate(item: &[u8], member: &Member, revision: u64) -> Result<Candidate, S
         &cluster,
     );
     agent.region.clone_from(&member.details.region);
+    agent.is_usage_trusted = exported.is_usage_trusted;
     Ok(Candidate {
         agent,
         offer: export.agent.offer,

@@ -59,6 +59,29 @@ struct StoredCard {
     revision: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     endpoint: Option<String>,
+    #[serde(default)]
+    registrant: Registrant,
+}
+
+/// The party that has registered a card.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Registrant {
+    /// The mesh, for one of its sources of cards, or an administrator through the API.
+    #[default]
+    Mesh,
+    /// Another caller of the API, such as the agent itself.
+    Caller,
+}
+
+impl Registrant {
+    /// Whether the operator has added the agent; see [`Agent::is_usage_trusted`].
+    fn is_operator(self, origin: &Origin, mesh_namespace: Option<&str>) -> bool {
+        let is_tenants = origin
+            .namespace()
+            .is_some_and(|namespace| Some(namespace) != mesh_namespace);
+        self == Self::Mesh && !origin.is_sidecar() && !is_tenants
+    }
 }
 
 /// A card to be registered under a name.
@@ -78,6 +101,8 @@ pub struct Registry {
     directory: ArcSwap<Directory>,
     embedder: Embedder,
     cluster: Arc<str>,
+    /// The mesh's own Kubernetes namespace.
+    mesh_namespace: Option<String>,
     trust: Arc<Trust>,
     changing: Mutex<()>,
     waiting: backfill::Backlog,
@@ -103,12 +128,13 @@ impl Registry {
         cluster: &str,
         builtin: Vec<(String, Card)>,
     ) -> Result<Self, store::Error> {
-        Self::trusting(Arc::default(), store, embedder, cluster, builtin)
+        Self::trusting(Arc::default(), None, store, embedder, cluster, builtin)
     }
 
-    /// Like [`Registry::open`], with trusted signers.
+    /// Like [`Registry::open`], with trusted signers, and the mesh's own Kubernetes namespace.
     pub fn trusting(
         trust: Arc<Trust>,
+        mesh_namespace: Option<String>,
         store: Arc<Store>,
         embedder: Embedder,
         cluster: &str,
@@ -130,13 +156,16 @@ impl Registry {
             .collect();
         for (name, bytes) in rows {
             match read(&bytes) {
-                Ok((card, source, at)) => {
+                Ok((card, source, at, registrant)) => {
                     let origin = verify_signatures::with_signature_status(
                         &trust,
                         Origin::Registered { source },
                         &card,
                     );
-                    agents.push(Arc::new(Agent::new(name, card, origin, at, &cluster)));
+                    let mut agent = Agent::new(name, card, origin, at, &cluster);
+                    agent.is_usage_trusted =
+                        registrant.is_operator(&agent.origin, mesh_namespace.as_deref());
+                    agents.push(Arc::new(agent));
                 }
                 Err(error) => {
                     tracing::warn!(agent = name, problem = %error, "skipping a stored card")
@@ -160,6 +189,7 @@ impl Registry {
             directory: ArcSwap::from_pointee(built.directory),
             embedder,
             cluster,
+            mesh_namespace,
             trust,
             changing: Mutex::new(()),
             waiting,
@@ -209,6 +239,15 @@ impl Registry {
     /// `Refused` for a built-in or reserved name, or a card that is too large for the index, and
     /// `Unavailable` if the store fails. Nothing changes on error.
     pub fn put(&self, entries: Vec<Entry>) -> Result<(u64, Vec<bool>), Failure> {
+        self.put_for(Registrant::Mesh, entries)
+    }
+
+    /// Like [`Registry::put`], for any registrant.
+    pub fn put_for(
+        &self,
+        registrant: Registrant,
+        entries: Vec<Entry>,
+    ) -> Result<(u64, Vec<bool>), Failure> {
         for entry in &entries {
             if BUILTIN_AGENTS.contains(&entry.name.as_str()) {
                 return Err(Failure::new(
@@ -221,7 +260,7 @@ impl Registry {
         // Embedding can take seconds, so do it before locking to let other registrations
         // proceed. If two use the same name, the last to finish wins.
         prepare(entries.iter().map(|entry| &entry.card), &self.embedder);
-        self.store_all(entries, &self.changing.lock())
+        self.store_all(registrant, entries, &self.changing.lock())
     }
 
     /// Replaces an agent's card; blocks and fails like [`Registry::put`]. Returns false, and
@@ -235,7 +274,12 @@ impl Registry {
         let changing = self.changing.lock();
         let is_same = self.directory().agent(&name).map(|now| now.revision) == Some(agent.revision);
         if is_same {
-            self.store_all(vec![Entry { name, card, source }], &changing)?;
+            let registrant = if agent.is_usage_trusted {
+                Registrant::Mesh
+            } else {
+                Registrant::Caller
+            };
+            self.store_all(registrant, vec![Entry { name, card, source }], &changing)?;
         } else {
             tracing::debug!(
                 agent = name,
@@ -247,6 +291,7 @@ impl Registry {
 
     fn store_all(
         &self,
+        registrant: Registrant,
         entries: Vec<Entry>,
         _changing: &MutexGuard<'_, ()>,
     ) -> Result<(u64, Vec<bool>), Failure> {
@@ -263,6 +308,7 @@ impl Registry {
                 source: entry.source.clone(),
                 revision,
                 endpoint: entry.card.endpoint.clone(),
+                registrant,
             };
             rows.push((
                 entry.name.clone(),
@@ -274,7 +320,9 @@ impl Registry {
                 Origin::Registered { source },
                 &entry.card,
             );
-            let agent = Agent::new(entry.name, entry.card, origin, revision, &self.cluster);
+            let mut agent = Agent::new(entry.name, entry.card, origin, revision, &self.cluster);
+            agent.is_usage_trusted =
+                registrant.is_operator(&agent.origin, self.mesh_namespace.as_deref());
             agents.push(Arc::new(agent));
         }
         let changed = old
@@ -338,7 +386,7 @@ impl Registry {
 pub fn registered_cards(store: &Store) -> Result<Vec<Card>, store::Error> {
     let (_, rows) = store.cards()?;
     let cards = rows.iter().filter_map(|(_, bytes)| read(bytes).ok());
-    let registered = cards.filter_map(|(card, source, _)| {
+    let registered = cards.filter_map(|(card, source, ..)| {
         let origin = Origin::Registered { source };
         (origin.file().is_none() && !origin.is_sidecar()).then_some(card)
     });
@@ -352,7 +400,7 @@ pub fn registered_cards(store: &Store) -> Result<Vec<Card>, store::Error> {
 pub fn registered_names(store: &Store) -> Result<Vec<String>, store::Error> {
     let (_, rows) = store.cards()?;
     let names = rows.into_iter().filter_map(|(name, bytes)| {
-        let (_, source, _) = read(&bytes).ok()?;
+        let (_, source, ..) = read(&bytes).ok()?;
         let origin = Origin::Registered { source };
         origin.file().is_none().then_some(name)
     });
@@ -408,11 +456,11 @@ enum StoredCardError {
     Card(Failure),
 }
 
-fn read(bytes: &[u8]) -> Result<(Card, String, u64), StoredCardError> {
+fn read(bytes: &[u8]) -> Result<(Card, String, u64, Registrant), StoredCardError> {
     let stored: StoredCard = serde_json::from_slice(bytes)?;
     let mut card = Card::parse_stored(stored.card).map_err(StoredCardError::Card)?;
     card.endpoint = stored.endpoint;
-    Ok((card, stored.source, stored.revision))
+    Ok((card, stored.source, stored.revision, stored.registrant))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Registers cards from sources that list them repeatedly: the mesh folder, Kubernetes and
 //! sidecars.
 
-use crate::{Entry, Registry};
+use crate::{Entry, Registrant, Registry};
 use kgents_codecs::card::Card;
 use kgents_directory::{Directory, Origin};
 use kgents_mcp::catalog::{Offer, with_skills};
@@ -31,9 +31,13 @@ impl Registrar {
         let is_changed = |entry: &Entry| {
             let source = entry.source.clone();
             let origin = Origin::Registered { source };
-            directory
-                .agent(&entry.name)
-                .is_none_or(|agent| agent.card.raw() != entry.card.raw() || agent.origin != origin)
+            let mesh_namespace = self.registry.mesh_namespace.as_deref();
+            directory.agent(&entry.name).is_none_or(|agent| {
+                agent.card.raw() != entry.card.raw()
+                    || agent.origin != origin
+                    || agent.is_usage_trusted
+                        != Registrant::Mesh.is_operator(&origin, mesh_namespace)
+            })
         };
         let changed: Vec<Entry> = entries
             .into_iter()

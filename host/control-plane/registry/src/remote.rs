@@ -28,6 +28,7 @@ impl Registry {
                 &agent.cluster,
             );
             new.region.clone_from(&agent.region);
+            new.is_usage_trusted = agent.is_usage_trusted;
             Arc::new(new)
         };
         let remove: Vec<&str> = remove

@@ -42,13 +42,14 @@ impl Registry {
         let rebuild = |old: &Arc<Agent>, revision| {
             let name = old.name.clone();
             let card = old.card.clone();
-            let agent = Agent::new(
+            let mut agent = Agent::new(
                 name,
                 card,
                 with_signature_status(old),
                 revision,
                 &self.cluster,
             );
+            agent.is_usage_trusted = old.is_usage_trusted;
             agent.set_status(old.health());
             Arc::new(agent)
         };

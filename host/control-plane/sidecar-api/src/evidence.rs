@@ -153,6 +153,11 @@ impl Evidence for Facts<'_> {
         agent.is_remote().then(|| agent.cluster.to_string())
     }
 
+    fn is_usage_trusted(&self, target: &str) -> bool {
+        let agent = self.directory.agent(target);
+        agent.is_some_and(|agent| agent.is_usage_trusted)
+    }
+
     fn has_room(&mut self, record: &Record) -> bool {
         self.quota.admits_record(record)
     }

@@ -19,7 +19,8 @@ impl Sidecars {
         let Some(agent) = agent.filter(|agent| callee.serves(agent)) else {
             return Vec::new();
         };
-        let claim_tokens_max = self.services.exchange.limits.claim_tokens_max;
+        let claim_tokens_max =
+            agent.claim_tokens_max(self.services.exchange.limits.claim_tokens_max);
         let served = |(index, record): &(u64, Record)| {
             let Record::Outcome(outcome) = record else {
                 return None;

@@ -88,6 +88,9 @@ pub(crate) trait Evidence {
     /// The cluster of a registered agent, if that is another one.
     fn remote_cluster(&self, target: &str) -> Option<String>;
 
+    /// Whether this is a registered agent whose reported usage counts in full.
+    fn is_usage_trusted(&self, target: &str) -> bool;
+
     fn has_room(&mut self, record: &Record) -> bool;
 
     /// Builds the audit event for rejected records.
@@ -255,7 +258,9 @@ impl Sender<'_> {
         }
         // Only a model call has several destinations, and the nucleus records those.
         usage.earlier_regions.clear();
-        if usage.tokens > Some(self.claim_tokens_max) {
+        if usage.tokens > Some(self.claim_tokens_max)
+            && !evidence.is_usage_trusted(&spec.action.target)
+        {
             usage.claimed_tokens = usage.tokens.replace(self.claim_tokens_max);
         }
         Ok(())

@@ -144,6 +144,9 @@ pub struct Agent {
     pub cluster: Arc<str>,
     /// The region of its cluster, if it is remote.
     pub region: Option<String>,
+    /// Whether its reported usage is charged in full, because the operator of its cluster has added
+    /// it. Any other agent could empty a caller's budget with one false report.
+    pub is_usage_trusted: bool,
     /// The refresh schedule of a card that was fetched from a URL.
     pub renewal: Renewal,
     /// Set if the agent turned out to use A2A 0.3, although its card declares 1.0.
@@ -180,6 +183,7 @@ impl Agent {
             revision,
             cluster: Arc::clone(cluster),
             region: None,
+            is_usage_trusted: false,
             renewal: Renewal::new(Instant::now()),
             uses_a2a_03: false.into(),
             status: AtomicU8::new(status as u8),
@@ -245,6 +249,15 @@ impl Agent {
         label
             .and_then(|text| text.parse().ok())
             .unwrap_or(RESERVE_TOKENS)
+    }
+
+    /// The most tokens that one call may reserve or be charged, if `limits.claim_tokens` is `limit`.
+    pub const fn claim_tokens_max(&self, limit: u64) -> u64 {
+        if self.is_usage_trusted {
+            u64::MAX
+        } else {
+            limit
+        }
     }
 
     /// Its health as routing sees it. A paused agent counts as failed.

@@ -114,6 +114,9 @@ pub struct AgentItem {
     #[serde(default)]
     remote: Option<(String, Option<String>)>,
     signature: Option<(String, Form, Algorithm, String)>,
+    /// See [`Agent::is_usage_trusted`].
+    #[serde(default)]
+    is_usage_trusted: bool,
     /// The revision of its card at the nucleus.
     pub revision: u64,
     /// One base64 vector per text of `kgents_directory::all_texts`. It is empty if the text will
@@ -168,6 +171,7 @@ impl AgentItem {
                 .is_remote()
                 .then(|| (agent.cluster.to_string(), agent.region.clone())),
             signature,
+            is_usage_trusted: agent.is_usage_trusted,
             revision: agent.revision,
             vectors: vectors.map(|one| Some(STANDARD.encode(one?))).collect(),
             offer,
@@ -236,6 +240,7 @@ impl AgentItem {
             None => (Origin::Own, SignatureStatus::Own),
         };
         let mut agent = Agent::new(name.to_owned(), card, origin, revision, cluster);
+        agent.is_usage_trusted = self.is_usage_trusted;
         if let Some((cluster, region)) = self.remote.clone() {
             agent.cluster = cluster.into();
             agent.region = region;

@@ -70,6 +70,10 @@ impl State {
         let trust = Arc::new(Trust::new(&settings.cards.signers, &settings.cards.issuers));
         let registry = Arc::new(Registry::trusting(
             Arc::clone(&trust),
+            settings
+                .shares
+                .as_ref()
+                .map(|shares| shares.operator.clone()),
             Arc::clone(&store),
             embedder,
             &settings.cluster,
@@ -136,6 +140,8 @@ impl State {
             reserved_prefixes: settings.reserved_prefixes(),
         };
         let keys = ApiKeys::open(self.store(), settings).map_err(Error::ApiKeys)?;
+        let registry = Arc::clone(&self.registry);
+        let keys = keys.with_deleted_agents(move |name| registry.is_deleted_agent(name));
         Ok(Arc::new(keys))
     }
 

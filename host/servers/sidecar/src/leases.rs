@@ -152,6 +152,9 @@ impl Leases {
             drop(state);
             return append(None);
         };
+        if let Some(settings) = &*self.replica.settings.load() {
+            state.wallet.set_claim_tokens_max(settings.claim_tokens_max);
+        }
         state.wallet.settle(reserved, used, self.now_ms());
         append(Some(state.wallet.balance()))
     }

@@ -28,7 +28,8 @@ pub struct Report {
     pub granted: u64,
     /// The total spent.
     pub used: u64,
-    /// The number of calls that spent it.
+    /// The number of calls that spent it. The ledger accepts `limits.claim_tokens` for each, so a
+    /// larger call, of an agent that the operator has added, counts as several.
     #[serde(default)]
     pub calls: u64,
     /// The total given back.

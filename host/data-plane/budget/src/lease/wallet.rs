@@ -26,6 +26,8 @@ pub struct Wallet {
     is_closing: bool,
     /// The lease size when idle, if the nucleus has set one.
     allowance: Option<u64>,
+    /// `limits.claim_tokens`, if the nucleus has set it.
+    claim_tokens_max: Option<u64>,
 }
 
 impl Wallet {
@@ -78,7 +80,10 @@ impl Wallet {
         self.reserved = self.reserved.saturating_sub(reserved);
         if used > 0 {
             self.totals.used = self.totals.used.saturating_add(used);
-            self.totals.calls = self.totals.calls.saturating_add(1);
+            let calls = self
+                .claim_tokens_max
+                .map_or(1, |max| used.div_ceil(max.max(1)));
+            self.totals.calls = self.totals.calls.saturating_add(calls);
             self.recent = (self.recent(now_ms) + used as f64, now_ms);
         }
     }
@@ -91,6 +96,11 @@ impl Wallet {
     /// Sets the tokens to hold when idle. Older nuclei send no value.
     pub const fn set_allowance(&mut self, tokens: Option<u64>) {
         self.allowance = tokens;
+    }
+
+    /// Sets the tokens that the ledger accepts for each of [`Report::calls`].
+    pub const fn set_claim_tokens_max(&mut self, tokens: Option<u64>) {
+        self.claim_tokens_max = tokens;
     }
 
     /// Gives everything back with the next report.

@@ -10,7 +10,7 @@ use kgents_mcp::version::MODERN;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
-use kgents_registry::Entry;
+use kgents_registry::{Entry, Registrant};
 use kgents_types::resources::{ApiVersion, Kind};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload, Registration, Target};
 use kgents_upstream::dial::{LoginServer, NEEDS_CREDENTIALS};
@@ -54,7 +54,12 @@ impl Admin {
         let needs_login = entry.card.user_login().is_some();
         let registry = Arc::clone(&self.services.registry);
         let name = entry.name.clone();
-        let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
+        let registrant = match self.names() {
+            Some(names) if names.is_administrator(principal) => Registrant::Mesh,
+            _ => Registrant::Caller,
+        };
+        let (revision, created) =
+            blocking(move || registry.put_for(registrant, vec![entry])).await?;
         self.metrics
             .count_agents(self.services.registry.directory().len());
         let created = created.first().copied().unwrap_or(false);

@@ -246,12 +246,14 @@ impl Agents {
                 .retain(|interface| interface.binding != Binding::Grpc);
         }
         let origin = (agent.origin.clone(), agent.signature_status.clone());
-        Some(Agent::new(
+        let mut local = Agent::new(
             agent.name.clone(),
             card,
             origin,
             agent.revision,
             &self.cluster,
-        ))
+        );
+        local.is_usage_trusted = agent.is_usage_trusted;
+        Some(local)
     }
 }

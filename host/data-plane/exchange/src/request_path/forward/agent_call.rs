@@ -78,7 +78,7 @@ impl Callee for AgentCall<'_> {
 
     async fn reserve(&self, mut reserver: Reserver<'_>, agent: &Arc<Agent>) -> Result<(), Refusal> {
         let budget = &*self.exchange.budget;
-        let tokens_max = self.exchange.limits.claim_tokens_max;
+        let tokens_max = agent.claim_tokens_max(self.exchange.limits.claim_tokens_max);
         reserver
             .reserve_for_agent(budget, tokens_max, self.principal, agent)
             .await

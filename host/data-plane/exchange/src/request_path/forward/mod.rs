@@ -125,6 +125,7 @@ impl Exchange {
         call: &Call,
         agent: &Arc<Agent>,
     ) -> Result<Done, Failure> {
+        interaction.claim_tokens_max = agent.claim_tokens_max(self.limits.claim_tokens_max);
         match self.call_agent(interaction, principal, call, agent).await? {
             Answer::Once(payload) => {
                 check_task_not_finished(call, &payload)?;

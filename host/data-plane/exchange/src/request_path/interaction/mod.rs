@@ -48,6 +48,8 @@ pub struct Interaction {
     chain_effects: ChainEffects,
     /// Total token usage, once the agent has reported it.
     tokens: Option<u64>,
+    /// The most tokens that its agent may report.
+    pub(crate) claim_tokens_max: u64,
     /// Adds up the agent's reports.
     usage: UsageMeter,
     /// Tokens to charge if the agent reports no usage.
@@ -94,6 +96,7 @@ impl Interaction {
             under_cap: None,
             chain_effects: ChainEffects::default(),
             tokens: None,
+            claim_tokens_max: exchange.limits.claim_tokens_max,
             usage: UsageMeter::default(),
             unreported_tokens: 0,
             task: None,
@@ -134,7 +137,7 @@ impl Interaction {
     /// Caps reported usage at `claim_tokens_max`. A larger claim is noted in the audit event, where
     /// it raises an anomaly.
     pub fn bound_claim(&mut self, claimed: u64) -> u64 {
-        let tokens_max = self.exchange.limits.claim_tokens_max;
+        let tokens_max = self.claim_tokens_max;
         self.context.processing.claimed_tokens = (claimed > tokens_max).then_some(claimed);
         claimed.min(tokens_max)
     }
