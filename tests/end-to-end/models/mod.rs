@@ -11,6 +11,7 @@ mod ejection;
 mod estimates;
 mod failover;
 mod history;
+mod hosted_tools;
 mod names;
 mod prices;
 mod regions;

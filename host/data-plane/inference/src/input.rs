@@ -31,6 +31,8 @@ const DATA: [&str; 10] = [
 ];
 /// Fields that pull in input that is not in the request.
 const HIDDEN_INPUT: [&str; 2] = ["prompt", "web_search_options"];
+/// Fields other than `tools` that offer a hosted tool.
+const TOOL_FIELDS: [&str; 2] = ["mcp_servers", "web_search_options"];
 /// English text and code have more bytes per token than this.
 pub(crate) const BYTES_PER_TOKEN: u64 = 3;
 
@@ -92,7 +94,8 @@ impl Input {
             template_tokens: TEMPLATE_TOKENS
                 + set("tools").map_or(0, |_| TOOL_TEMPLATE_TOKENS)
                 + features.built_in_tools * BUILT_IN_TOOL_TOKENS,
-            has_hosted_tool: features.has_hosted_tool || set("mcp_servers").is_some(),
+            has_hosted_tool: features.has_hosted_tool
+                || TOOL_FIELDS.into_iter().any(|name| set(name).is_some()),
             is_open_ended: compacts || HIDDEN_INPUT.into_iter().any(|name| set(name).is_some()),
             ..Self::default()
         };

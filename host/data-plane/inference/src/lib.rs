@@ -6,6 +6,7 @@
 //!   a provider that obeys its caps cannot exceed a budget. Under a limit, a request then uses only
 //!   features that the mesh or the operator can bound and price.
 //! - In [`Mode::Estimate`], it covers an estimate of the input, and unknown features pass.
+//! - A call that offers a hosted tool also reserves what such calls have used.
 //! - Every model that a request names is authorized and priced. No caller's cap is raised.
 //! - What a call used without a price is named in its audit event.
 //! - A request goes only to providers in whose region it is authorized.
@@ -18,7 +19,7 @@
 //!
 //! Reading order: the settings in `provider`, `price`, `catalog` and `error`; the pure `features`, `stored`,
 //! `files`, `named`, `input`, `prompt`, `tier`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`,
-//! `meter`, `unpriced`, `bill`, `secrets`, `fault` and `recent`; then `failover`, `prefixes`, `owners`, `headers`, `client`,
+//! `meter`, `unpriced`, `bill`, `secrets`, `fault` and `recent`; then `failover`, `prefixes`, `hosted`, `owners`, `headers`, `client`,
 //! `gateway`, `admission`, `reservation`, `call`, `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
 
 mod admission;
@@ -39,6 +40,7 @@ mod features;
 mod files;
 mod gateway;
 mod headers;
+mod hosted;
 mod input;
 mod listing;
 mod lookup;

@@ -58,6 +58,8 @@ pub(crate) struct Prompt {
     pub tokens: u64,
     /// The part of it that comes before the history: tools and instructions.
     pub preamble: u64,
+    /// The hash of that part.
+    pub preamble_hash: u64,
     /// Its prefixes, shortest first.
     pub marks: Vec<Mark>,
 }
@@ -70,6 +72,7 @@ impl Prompt {
             counter.value(value);
         }
         let preamble = counter.hundredths / TOKEN;
+        let preamble_hash = counter.hash;
         let read = HISTORY.into_iter().filter_map(|name| fields.get(name));
         for value in read.chain(unknown.map(|(_, value)| value)) {
             counter.value(value);
@@ -77,6 +80,7 @@ impl Prompt {
         Self {
             tokens: counter.hundredths.div_ceil(TOKEN),
             preamble,
+            preamble_hash,
             marks: counter.marks,
         }
     }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::candidates::{self, Candidate, Offer, Payer};
 use crate::cap;
+use crate::hosted::HostedTools;
 use crate::request::Request;
 
 /// How long a call waits for other calls. The official clients then retry twice more.
@@ -30,6 +31,7 @@ const RESERVE_ATTEMPTS: usize = 8;
 pub(crate) struct Reservations {
     accounts: Arc<dyn Accounts>,
     settled: Notify,
+    pub hosted_tools: HostedTools,
 }
 
 impl Reservations {
@@ -37,6 +39,7 @@ impl Reservations {
         Self {
             accounts,
             settled: Notify::new(),
+            hosted_tools: HostedTools::new(),
         }
     }
 
@@ -65,12 +68,17 @@ impl Reservations {
             let request_cap = request_cap(&reserver);
             let waited = started.elapsed();
             let has_cap = request_cap.is_some();
-            let mut balance = request_cap.map_or(balance, |cap| lower(balance, cap));
-            let shares_account = has_cap || reserver.charges_origin();
+            let mut balance = request_cap.map_or(balance, |cap| balance.min(cap));
+            let shares_account =
+                has_cap || reserver.charges_origin() || !empty.user_accounts.is_empty();
             if shares_account && principal.chain().is_some() {
                 balance = cap::below_callers(balance, waited < WAIT_MAX);
             }
-            let account = empty.account.as_str();
+            let account = empty
+                .user_accounts
+                .first()
+                .unwrap_or(&empty.account)
+                .as_str();
             let payer = Payer {
                 account,
                 unspent: balance.unspent,
@@ -87,7 +95,11 @@ impl Reservations {
                 request_cap,
                 waited >= UNCAPPED_WAIT,
             );
-            if plan.must_wait {
+            let mut reservation =
+                dearest(request, &candidates, plan.limit, empty.clone()).ok_or_else(|| bug())?;
+            let for_tools = self.hosted_tools.expected(request, &candidates);
+            let is_crowded = for_tools.add_to(&mut reservation, balance.free, balance.unspent);
+            if plan.must_wait || is_crowded {
                 if waited >= WAIT_MAX {
                     return Err(crowded(account, has_cap).into());
                 }
@@ -100,8 +112,6 @@ impl Reservations {
                 let _ = timeout(POLL_EVERY, settled).await;
                 continue;
             }
-            let reservation =
-                dearest(request, &candidates, plan.limit, empty).ok_or_else(|| bug())?;
             reserver.reserve_under_cap(reservation.tokens, reservation.cost_micros)?;
             attempts += 1;
             let reserving = async {
@@ -134,18 +144,6 @@ fn request_cap(reserver: &Reserver<'_>) -> Option<Balance> {
         free: available(left.free),
         unspent: available(left.unspent),
     })
-}
-
-/// Lowers a balance to what the request's cap leaves.
-fn lower(balance: Balance, cap: Balance) -> Balance {
-    let lower = |a: Available, b: Available| Available {
-        tokens: a.tokens.min(b.tokens),
-        cost_micros: a.cost_micros.into_iter().chain(b.cost_micros).min(),
-    };
-    Balance {
-        free: lower(balance.free, cap.free),
-        unspent: lower(balance.unspent, cap.unspent),
-    }
 }
 
 /// Fills in a reservation that covers whichever candidate answers.
