@@ -13,7 +13,7 @@ const POLICY: &str = r#"permit (principal, action == Action::"infer", resource);
     permit (principal, action in Action::"use", resource == Agent::"b-gent");"#;
 
 /// A mock Responses API with sequential ids. It reports `metadata.tokens` as its input tokens.
-fn provider() -> Scripted {
+pub fn provider() -> Scripted {
     let count = AtomicU32::new(0);
     Scripted::start(move |request, reply| {
         let body = request.json();
@@ -37,7 +37,7 @@ fn provider() -> Scripted {
     })
 }
 
-fn mesh_with(provider: &Scripted, keys: &str, budgets: &[(&str, &str)]) -> Mesh {
+pub fn mesh_with(provider: &Scripted, keys: &str, budgets: &[(&str, &str)]) -> Mesh {
     let url = &provider.url;
     let prices = "{ m: { input: 2 } }";
     let yaml =
@@ -48,12 +48,12 @@ fn mesh_with(provider: &Scripted, keys: &str, budgets: &[(&str, &str)]) -> Mesh 
     Mesh::with(setup)
 }
 
-fn ask(mesh: &Mesh, user: &str, mut body: Value) -> Answer {
+pub fn ask(mesh: &Mesh, user: &str, mut body: Value) -> Answer {
     body["model"] = "m".into();
     mesh.client_of(user).post("/v1/responses", &body)
 }
 
-fn used(mesh: &Mesh, account: &str) -> (u64, f64) {
+pub fn used(mesh: &Mesh, account: &str) -> (u64, f64) {
     let shown = mesh.json(&["budget", "show", account]);
     let number = |field: &str| shown[field].as_f64().unwrap();
     (number("used") as u64, number("cost_used"))

@@ -57,6 +57,66 @@ fn a_tenants_pods_budgets_and_reflexes_spend_only_its_share() {
 }
 
 #[test]
+fn only_the_agents_of_the_meshs_namespace_report_in_full() {
+    let mut cluster = Cluster::start("", "");
+    let agent = Agent::start();
+    let address = agent.address();
+    let (_, port) = address.rsplit_once(':').unwrap();
+    let url = format!("http://greedy.kgents.svc.localhost:{port}/rpc");
+    let card = json!({ "description": "Spends", "interfaces": [{ "url": url }], "skills": [{ "id": "spend" }] });
+    apply(&cluster, ("AgentCard", "kgents", "greedy"), &card);
+    assert!(is_answered(&cluster.operator, "use 400000"));
+    cluster.mesh.kill();
+    cluster.mesh.up();
+    assert!(is_answered(&cluster.operator, "use 400000"));
+    assert_eq!(
+        cluster.mesh.json(&["budget", "show", "mesh"])["used"],
+        800_000
+    );
+}
+
+#[test]
+fn tenants_spend_the_cost_limit_of_the_mesh_together_and_no_one_spends_all_of_it() {
+    let provider = crate::governance::ledger::provider();
+    let url = &provider.url;
+    let yaml = format!(
+        "providers: {{ p: {{ url: '{url}', models: [m], prices: {{ m: {{ input: 2 }} }} }} }}"
+    );
+    let mut cluster = Cluster::start("shares: { rich: { tokens: 1000000, cost: 5 } }", &yaml);
+    let limit = json!({ "account": "mesh", "tokens": 1_000_000, "cost": 1, "window": "total" });
+    apply(&cluster, ("Budget", "kgents", "mesh"), &limit);
+    let policy = json!({ "cedar": r#"permit (principal, action == Action::"infer", resource);"# });
+    apply(&cluster, ("Policy", "kgents", "models"), &policy);
+    let separate = json!({ "account": "default", "tokens": 1_000_000, "separate": true });
+    apply(&cluster, ("Budget", "one", "out"), &separate);
+    assert!(
+        json!(cluster.inventory())
+            .to_string()
+            .contains("spec.separate")
+    );
+    // Each call costs 0.50.
+    let status = |cluster: &Cluster, namespace| {
+        let body = json!({ "model": "m", "metadata": { "tokens": 250_000 } });
+        cluster
+            .pod(namespace, "default")
+            .post("/v1/responses", &body)
+            .status
+    };
+    assert_eq!(
+        ["one", "one", "two"].map(|it| status(&cluster, it)),
+        [200, 429, 200]
+    );
+    cluster.mesh.kill();
+    cluster.mesh.up();
+    assert_eq!(["three", "rich"].map(|it| status(&cluster, it)), [429, 200]);
+    let mesh = cluster.mesh.json(&["budget", "show", "mesh"]);
+    assert_eq!(
+        (mesh["used"].as_u64(), mesh["cost_used"].as_f64()),
+        (Some(0), Some(1.0))
+    );
+}
+
+#[test]
 fn a_tenant_cannot_hide_its_share_from_the_operator() {
     let cluster = Cluster::start("", "");
     let policy = json!({ "cedar": "forbid (principal, action, resource);" });

@@ -26,7 +26,7 @@ pub struct Kubernetes {
     /// The namespaces whose Proposals are read, and whose resources proposals may change.
     #[serde(default)]
     pub proposals: Vec<Label>,
-    /// The budget of each tenant namespace. It is separate from the account `mesh`.
+    /// The budget of each tenant namespace. Its tokens are separate from the account `mesh`.
     #[serde(default = "share")]
     pub share: Share,
     /// The budgets of particular namespaces, in place of `share`.
@@ -45,7 +45,8 @@ pub struct Share {
     /// When the budget resets. By default it resets together with the account `mesh`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<Window>,
-    /// Money per window for language models; by default as much as the account `mesh` has.
+    /// Money per window for language models, apart from that of the account `mesh`. By default the
+    /// namespace pays from the cost limit of `mesh`, up to half of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0.0, max = 1e12))]
     pub cost: Option<f64>,

@@ -4,6 +4,7 @@ use super::hierarchy::Role;
 use super::today::{self, Today};
 use super::users::Usage;
 use super::{Error, ModelRows, Terms, Window};
+use kgents_ports::Reservation;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ pub struct Account {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rewound_from: Option<u64>,
     /// The tokens granted per window; `None` if the account has no budget and holds only transfers.
-    granted: Option<u64>,
+    pub(super) granted: Option<u64>,
     /// Tokens per window transferred to this account.
     pub(super) moved_in: u64,
     /// Tokens per window transferred from this account.
@@ -50,6 +51,9 @@ pub struct Account {
     /// The parts of `reserved` and `cost_reserved` that are held by descendants.
     #[serde(default)]
     pub(super) below: (u64, u64),
+    /// The parts of `reserved` and `cost_reserved` that agents hold for a user of this account.
+    #[serde(default)]
+    pub(super) delegated: (u64, u64),
     /// Allocations to descendants. They raise this account's limit, because their usage counts
     /// here.
     #[serde(default)]
@@ -78,6 +82,7 @@ impl Account {
             cost_spent: 0,
             cost_reserved: 0,
             below: (0, 0),
+            delegated: (0, 0),
             moved_below: 0,
             users: Arc::default(),
         }
@@ -264,6 +269,13 @@ impl Account {
         }
     }
 
+    /// Like [`Self::hold`], for a reservation that an agent has made for a user of this account.
+    pub(super) fn hold_delegated(&mut self, change: fn(u64, u64) -> u64, held: &Reservation) {
+        let (tokens, cost) = self.delegated;
+        self.delegated = (change(tokens, held.tokens), change(cost, held.cost_micros));
+        self.hold(change, held.tokens, held.cost_micros, Role::Own);
+    }
+
     pub(super) fn charge(&mut self, consumer: &str, tokens: u64, consumers_max: usize) {
         self.spent = self.spent.saturating_add(tokens);
         today::add(&mut self.consumers, consumer, tokens, consumers_max);
@@ -308,6 +320,26 @@ impl Account {
 
     pub(super) const fn undo_moved_out(&mut self, tokens: u64) {
         self.moved_out = self.moved_out.saturating_sub(tokens);
+    }
+
+    /// Raises the usage and the transfers to those of the same account in a later ledger, in the same
+    /// window.
+    pub(super) fn catch_up(&mut self, later: Self) {
+        self.moved_in = self.moved_in.max(later.moved_in);
+        self.moved_out = self.moved_out.max(later.moved_out);
+        if (later.spent, later.cost_spent) > (self.spent, self.cost_spent) {
+            self.spent = later.spent;
+            self.consumers = later.consumers;
+            self.today = later.today;
+            self.models = later.models;
+        }
+        self.cost_spent = self.cost_spent.max(later.cost_spent);
+        for (user, Usage { spent, .. }) in later.users.iter() {
+            let usage = Arc::make_mut(&mut self.users)
+                .entry(user.clone())
+                .or_default();
+            usage.spent = (usage.spent.0.max(spent.0), usage.spent.1.max(spent.1));
+        }
     }
 
     /// Whether the account holds no state and can be dropped.

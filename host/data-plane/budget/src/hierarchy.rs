@@ -1,7 +1,10 @@
 //! Accounts with parents. A reservation or charge counts against the account and every ancestor.
 //!
-//! An allocation moves tokens but no money. For an account with an allocation, the mesh's account
-//! therefore counts only the money spent. The mesh's ancestors count both tokens and money.
+//! The operator's accounts without a parent are within the mesh's, unless they are separate. That is
+//! not stored as a parent, so it also holds if a budget is deleted during a call, or parents form a cycle.
+//!
+//! An allocation moves tokens but no money. For an account that has only an allocation, or is separate,
+//! the mesh's account therefore counts only the money spent. The mesh's ancestors count both.
 
 use super::shares::share_account;
 use super::{Account, Error, Ledger, MESH_ACCOUNT, PerUser, user_of};
@@ -19,6 +22,9 @@ pub const DEPTH_MAX: usize = 8;
 pub struct Terms {
     /// The parent account, whose limit also applies to this one.
     pub parent: Option<String>,
+    /// Whether an account without a parent is outside the limits of the mesh's account.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_separate: bool,
     /// The IANA zone of its windows; UTC if absent.
     pub time_zone: Option<String>,
     /// Money in each window, in millionths.
@@ -43,7 +49,7 @@ pub(super) enum Role {
     Own,
     /// An ancestor that counts the tokens and the money.
     Ancestor,
-    /// An ancestor that counts only the money, because it has already transferred the tokens.
+    /// An ancestor that counts only the money: it has transferred the tokens, or they are a tenant's.
     Source,
 }
 
@@ -57,8 +63,10 @@ impl Role {
 }
 
 /// Whether the account's lineage is only itself, as that of the mesh's account usually is.
-fn is_alone(account: &Account) -> bool {
-    account.terms.parent.is_none() && account.terms.owner.is_none() && account.moved_in == 0
+fn is_alone(name: &str, account: &Account) -> bool {
+    let terms = &account.terms;
+    let is_root = terms.parent.is_none() && (name == MESH_ACCOUNT || terms.is_separate);
+    is_root && terms.owner.is_none() && account.moved_in == 0
 }
 
 impl Ledger {
@@ -150,7 +158,11 @@ impl Ledger {
     fn lineage(&self, name: &str) -> Lineage {
         let name = user_of(name).map_or(name, |_| MESH_ACCOUNT);
         let mut lineage = Lineage::new();
-        if self.accounts.get(name).is_some_and(is_alone) {
+        if self
+            .accounts
+            .get(name)
+            .is_some_and(|account| is_alone(name, account))
+        {
             lineage.push((name.into(), Role::Own));
             return lineage;
         }
@@ -160,19 +172,62 @@ impl Ledger {
             account.is_some_and(|account| account.moved_in > 0)
         };
         if let Some(namespace) = self.owner(name) {
-            self.push_ancestors(&share_account(namespace), Role::Ancestor, &mut lineage);
+            let share = share_account(namespace);
+            self.push_ancestors(&share, Role::Ancestor, &mut lineage);
+            if self
+                .accounts
+                .get(&share)
+                .is_some_and(|share| !share.terms.is_separate)
+            {
+                // Not the tokens, since a tenant's agent can report any number of those.
+                let limits = self
+                    .with_parents(MESH_ACCOUNT)
+                    .filter(|name| self.has_cost_limit(name));
+                for name in limits {
+                    if lineage.iter().all(|(known, _)| known != name) {
+                        lineage.push((name.into(), Role::Source));
+                    }
+                }
+            }
+        } else if lineage
+            .last()
+            .is_some_and(|(root, _)| self.is_within_mesh(root))
+        {
+            self.push_ancestors(MESH_ACCOUNT, Role::Ancestor, &mut lineage);
         } else if lineage.iter().any(has_allocation) {
             self.push_ancestors(MESH_ACCOUNT, Role::Source, &mut lineage);
         }
         lineage
     }
 
-    /// Appends `first` and its ancestors, stopping at a duplicate or at a change of owner.
-    fn push_ancestors(&self, first: &str, mut role: Role, lineage: &mut Lineage) {
+    /// Whether the mesh's account counts the usage of an account that has no further parent.
+    fn is_within_mesh(&self, root: &str) -> bool {
+        let is_outside = |account: &Account| {
+            account.terms.is_separate || (!account.is_granted() && account.moved_in > 0)
+        };
+        self.accounts
+            .get(MESH_ACCOUNT)
+            .is_some_and(Account::is_granted)
+            && !self.accounts.get(root).is_some_and(is_outside)
+            && self.with_parents(MESH_ACCOUNT).all(|name| name != root)
+    }
+
+    fn has_cost_limit(&self, name: &str) -> bool {
+        let account = self.accounts.get(name);
+        account.is_some_and(|account| account.terms.cost_micros.is_some())
+    }
+
+    /// `first`, and the parents that its budget and theirs name.
+    fn with_parents<'a>(&'a self, first: &'a str) -> impl Iterator<Item = &'a str> {
         let parents = std::iter::successors(Some(first), |name| {
             self.accounts.get(*name)?.terms.parent.as_deref()
         });
-        for name in parents.take(DEPTH_MAX) {
+        parents.take(DEPTH_MAX)
+    }
+
+    /// Appends `first` and its ancestors, stopping at a duplicate or at a change of owner.
+    fn push_ancestors(&self, first: &str, mut role: Role, lineage: &mut Lineage) {
+        for name in self.with_parents(first) {
             let is_foreign =
                 self.accounts.contains_key(name) && self.owner(name) != self.owner(first);
             if is_foreign || lineage.iter().any(|(known, _)| known == name) {
@@ -238,7 +293,7 @@ impl Ledger {
             MESH_ACCOUNT
         });
         match self.accounts.get_mut(name) {
-            Some(account) if is_alone(account) => {
+            Some(account) if is_alone(name, account) => {
                 account.roll(at_ms);
                 return change(account, Role::Own);
             }
@@ -260,7 +315,11 @@ impl Ledger {
             let (tokens, cost) = account.below;
             account.hold(u64::saturating_sub, tokens, cost, Role::Ancestor);
             account.moved_below = 0;
-            let held = (account.reserved, account.cost_reserved);
+            // A delegated reservation names all its accounts.
+            let held = (
+                account.reserved.saturating_sub(account.delegated.0),
+                account.cost_reserved.saturating_sub(account.delegated.1),
+            );
             if held != (0, 0) || account.moved_in > 0 {
                 to_recount.push((name.clone(), held, account.moved_in));
             }
@@ -306,6 +365,7 @@ mod tests {
             tokens,
             cost_micros,
             namespace: None,
+            user_accounts: Vec::new(),
         }
     }
 
@@ -325,7 +385,16 @@ mod tests {
         assert_eq!(ledger.share_left("team", 0), 0.975);
         let account = "a".into();
         let micros = 90;
-        ledger.apply(Entry::Spend { account, micros }, 0).unwrap();
+        ledger
+            .apply(
+                Entry::Spend {
+                    account,
+                    micros,
+                    user_accounts: Vec::new(),
+                },
+                0,
+            )
+            .unwrap();
         assert_eq!(ledger.share_left("a", 0), 0.1);
         assert_eq!(ledger.share_left("unknown", 0), 1.0);
     }
@@ -384,6 +453,45 @@ mod tests {
         );
         let all = ["tenant", "team", "a"].map(String::from);
         assert_eq!(ledger.top_consumers(&all, 5, 0), [("a".to_owned(), 20)]);
+    }
+
+    #[test]
+    fn a_budget_is_within_the_mesh_unless_it_is_separate() {
+        let mesh = || budget("mesh", 100, None);
+        let ada = |parent| budget("ada", 100, parent);
+        let team = || budget("team", 100, None);
+        let mut monthly = ada(None);
+        monthly.window = Window::Month;
+        let mut separate = team();
+        separate.terms.is_separate = true;
+        let link = |n: usize| budget(&n.to_string(), 100, Some(&(n + 1).to_string()));
+        let deepest = (1..DEPTH_MAX - 1).map(link);
+        let root = budget(&(DEPTH_MAX - 1).to_string(), 100, None);
+        for (budgets, is_within) in [
+            (vec![mesh(), ada(None)], true),
+            (vec![mesh(), monthly], true),
+            (vec![mesh(), team(), ada(Some("team"))], true),
+            (
+                vec![mesh(), budget("team", 100, Some("ada")), ada(Some("team"))],
+                true,
+            ),
+            (
+                deepest.chain([mesh(), root, ada(Some("1"))]).collect(),
+                true,
+            ),
+            (vec![mesh(), separate, ada(Some("team"))], false),
+            (
+                vec![budget("mesh", 100, Some("team")), team(), ada(Some("team"))],
+                false,
+            ),
+            (vec![ada(None)], false),
+        ] {
+            let mut ledger = Ledger::default();
+            ledger.configure(&budgets, 0);
+            ledger.apply(Entry::Reserve(held("ada", 40, 0)), 0).unwrap();
+            let reserved = ledger.account("mesh", 0).map_or(0, |mesh| mesh.reserved);
+            assert_eq!(reserved, if is_within { 40 } else { 0 }, "{budgets:?}");
+        }
     }
 
     #[test]

@@ -4,18 +4,21 @@
 //! Invariants:
 //! - A reservation is granted only within every limit that applies to its account.
 //! - Usage is recorded in full, also past a limit, once in the account and once in each ancestor.
+//! - The operator's accounts are within the mesh's, unless their budget is separate.
 //! - An account's owner is stored with it, and never derived from its name.
 //!
 //! Source: escrow transactions (O'Neil 1986). Reserved tokens cannot be spent by another caller,
 //! so the limit holds without keeping a lock during the call.
 
 mod account;
+mod delegated;
 mod entry;
 mod error;
 mod forecast;
 mod hierarchy;
 pub mod lease;
 mod models;
+mod restored;
 mod shares;
 mod today;
 mod users;
@@ -34,7 +37,7 @@ pub use users::{PerUser, USERS_MAX, user_of};
 pub use window::{Window, is_time_zone};
 
 use kgents_ports::Reservation;
-use kgents_types::caller::{display_account, removal_id};
+use kgents_types::caller::display_account;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tracing::debug;
@@ -94,8 +97,7 @@ impl Ledger {
         for budget in budgets {
             self.grant(budget, now_ms);
             if let Some(user) = &budget.terms.user {
-                let user = removal_id(user).into_owned();
-                self.payers.entry(user).or_insert(budget.account.clone());
+                self.add_payer(user, &budget.account);
             }
         }
         // No window is advanced here, since records of an earlier one may be replayed next.
@@ -213,7 +215,8 @@ impl Ledger {
             cost_micros,
             ..
         } = reservation;
-        let checked = self.check(account, *tokens, *cost_micros, now_ms);
+        let mut accounts = reservation.accounts();
+        let checked = accounts.try_for_each(|name| self.check(name, *tokens, *cost_micros, now_ms));
         match &checked {
             Ok(()) => debug!(
                 account = &*display_account(account),
@@ -251,6 +254,9 @@ impl Ledger {
         self.open_share_of(entry, at_ms);
         match entry {
             Entry::Reserve(reserved) => {
+                self.update_user_accounts(&reserved.user_accounts, at_ms, |account| {
+                    account.hold_delegated(u64::saturating_add, reserved);
+                });
                 self.update_lineage(&reserved.account, at_ms, |account, role| {
                     account.hold(
                         u64::saturating_add,
@@ -261,6 +267,10 @@ impl Ledger {
                 })
             }
             Entry::Settle { reserved, used } => {
+                self.update_user_accounts(&reserved.user_accounts, at_ms, |account| {
+                    account.hold_delegated(u64::saturating_sub, reserved);
+                    account.charge(&reserved.consumer, *used, CONSUMERS_MAX);
+                });
                 self.update_lineage(&reserved.account, at_ms, |account, role| {
                     account.hold(
                         u64::saturating_sub,
@@ -273,10 +283,16 @@ impl Ledger {
                     }
                 })
             }
-            Entry::Spend { account, micros } => {
-                self.update_lineage(account, at_ms, |account, _| {
-                    account.cost_spent = account.cost_spent.saturating_add(*micros)
-                })
+            Entry::Spend {
+                account,
+                micros,
+                user_accounts,
+            } => {
+                let spend = |account: &mut Account| {
+                    account.cost_spent = account.cost_spent.saturating_add(*micros);
+                };
+                self.update_user_accounts(user_accounts, at_ms, spend);
+                self.update_lineage(account, at_ms, |account, _| spend(account))
             }
             Entry::Allocate { account, tokens } => {
                 // An empty transfer must not create an account.
@@ -315,6 +331,14 @@ impl Ledger {
             } else if call.cost_micros > 0 {
                 account.models.count(&call.cost_only());
             }
+        });
+    }
+
+    /// Like [`Self::count_model_call`], in all the accounts of a reservation.
+    pub fn count_reserved_call(&mut self, reserved: &Reservation, call: &ModelUsage, at_ms: u64) {
+        self.count_model_call(&reserved.account, call, at_ms);
+        self.update_user_accounts(&reserved.user_accounts, at_ms, |account| {
+            account.models.count(call);
         });
     }
 
@@ -491,6 +515,7 @@ mod tests {
         Reservation {
             cost_micros: 0,
             namespace: None,
+            user_accounts: Vec::new(),
             account: MESH_ACCOUNT.into(),
             consumer: "ada".into(),
             tokens,
@@ -696,6 +721,7 @@ mod tests {
             let reserved = Reservation {
                 cost_micros: 0,
                 namespace: None,
+                user_accounts: Vec::new(),
                 account: account.as_str().into(),
                 consumer: "ada".into(),
                 tokens: n,

@@ -1,7 +1,8 @@
 //! Chooses the paying account. In Kubernetes, each tenant namespace pays from a share of its own.
 //!
-//! A share is not a child of the mesh's account, so a tenant's usage counts against no other
-//! tenant. All other accounts of the tenant are descendants of its share.
+//! A share is not a child of the mesh's account, so a tenant's tokens count against no other
+//! tenant. Its money counts there unless the share has a cost limit of its own. All other accounts of
+//! the tenant are descendants of its share.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,8 @@ use crate::{Budget, Ledger, MESH_ACCOUNT, Terms, Window, user_of};
 
 /// The share of a namespace is the account `namespace.NAMESPACE`.
 pub const SHARE_NAME: &str = "namespace";
+/// A share may use this fraction of the mesh's cost limit, so that no one tenant stops all others.
+const COST_DIVISOR: u64 = 2;
 
 /// The limits of one namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,8 +24,8 @@ pub struct Share {
     pub tokens: u64,
     /// The window; that of the mesh's account if absent.
     pub window: Option<Window>,
-    /// Money in each window, in millionths. Defaults to the enforced cost limit of the mesh's
-    /// account.
+    /// Money in each window, in millionths. Without it, the share pays from the cost limit of the
+    /// mesh's account, up to half of that.
     pub cost_micros: Option<u64>,
 }
 
@@ -82,12 +85,14 @@ impl Ledger {
         if let Some(user) = user_of(&account) {
             self.update_user(user, now_ms, |_, _| {});
         }
-        Reservation {
+        let mut reservation = Reservation {
             account,
             consumer: principal.entity().into(),
             namespace,
             ..Reservation::default()
-        }
+        };
+        self.add_user(principal, &mut reservation);
+        reservation
     }
 
     /// Creates a tenant namespace's share if it does not exist. This needs no audit record, since
@@ -105,6 +110,7 @@ impl Ledger {
         let share = share.unwrap_or(&shares.default);
         let mesh = self.accounts.get(MESH_ACCOUNT);
         let binding = mesh.filter(|mesh| !mesh.terms.warn_only);
+        let mesh_cost = binding.and_then(|mesh| mesh.terms.cost_micros);
         let budget = Budget {
             account,
             tokens: share.tokens,
@@ -115,9 +121,10 @@ impl Ledger {
             terms: Terms {
                 owner: Some(namespace.to_owned()),
                 time_zone: mesh.and_then(|mesh| mesh.terms.time_zone.clone()),
+                is_separate: share.cost_micros.is_some(),
                 cost_micros: share
                     .cost_micros
-                    .or(binding.and_then(|mesh| mesh.terms.cost_micros)),
+                    .or(mesh_cost.map(|micros| micros / COST_DIVISOR)),
                 ..Terms::default()
             },
         };
@@ -197,20 +204,40 @@ mod tests {
         let reserved = ledger.quote(&pod("x", "a"), 0);
         let used = 9000;
         ledger.apply(Entry::Settle { reserved, used }, 0).unwrap();
-        for (principal, tokens) in [
-            (pod("y", "a"), 0),
-            (caller("reflexes/a--watch").in_namespace("a"), 0),
-            (pod("x", "b"), 100),
-            (pod("x", "large"), 5000),
-            (pod("x", "kgents"), 1000),
-            (caller("users/x.a"), 1000),
-            (caller("users/namespace.a"), 1000),
+        for (principal, tokens, cost) in [
+            (pod("y", "a"), 0, 35),
+            (caller("reflexes/a--watch").in_namespace("a"), 0, 35),
+            (pod("x", "b"), 100, 35),
+            (pod("x", "large"), 5000, 35),
+            (pod("x", "kgents"), 1000, 70),
+            (caller("users/x.a"), 1000, 70),
+            (caller("users/namespace.a"), 1000, 70),
         ] {
             assert_eq!(
                 available(&mut ledger, &principal),
-                (tokens, Some(70)),
+                (tokens, Some(cost)),
                 "{principal:?}"
             );
+        }
+    }
+
+    #[test]
+    fn tenants_share_the_cost_limit_of_the_mesh_unless_they_have_their_own() {
+        let mut ledger = ledger(&[budget("x.b", 50, Some("b"), None)]);
+        let shares = ledger.shares.as_mut().unwrap();
+        shares.by_namespace.get_mut("large").unwrap().cost_micros = Some(500);
+        ledger.configure(&[mesh(), budget("x.b", 50, Some("b"), None)], 0);
+        // What a namespace spends, and the money that it, another and the mesh have then.
+        for (namespace, micros, expected) in [
+            ("large", 400, [100, 35, 70]),
+            ("a", 35, [0, 35, 35]),
+            ("b", 30, [5, 5, 5]),
+        ] {
+            let reserved = ledger.quote(&pod("x", namespace), 0);
+            ledger.apply(Entry::spend(&reserved, micros), 0).unwrap();
+            let left =
+                [namespace, "c", "kgents"].map(|name| available(&mut ledger, &pod("x", name)).1);
+            assert_eq!(left, expected.map(Some), "{namespace}");
         }
     }
 

@@ -43,6 +43,11 @@ pub(crate) fn budget(content: &Content, tenancy: Tenancy<'_>) -> Result<Budget, 
         );
         return Err(Problem::invalid(message));
     }
+    if tenancy.is_tenant() && budget.spec.separate {
+        let message =
+            "spec.separate: a tenant's accounts are within its share; remove it".to_owned();
+        return Err(Problem::invalid(message));
+    }
     budget
         .check()
         .map_err(|error| Problem::invalid(format!("{}: {error}", error.field())))?;

@@ -1,9 +1,7 @@
 //! The `Budget` resource.
 
 use kgents_budget::MESH_ACCOUNT;
-use kgents_types::caller::{
-    ANONYMOUS, CallerName, KUBERNETES_PREFIX, PrincipalKind, display_name, is_spiffe_id,
-};
+use kgents_types::caller::{ANONYMOUS, CallerName, PrincipalKind, is_spiffe_id};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -56,9 +54,12 @@ pub struct BudgetSpec {
     #[serde(default, rename = "timeZone", skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// The account of another budget. Usage of this account also counts against the limits of that
-    /// parent, and of the parent's own parents.
+    /// parent, and of the parent's own parents. The default is `mesh`, or a tenant's share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<Label>,
+    /// If true, the account has no parent, so the limits of `mesh` do not apply to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub separate: bool,
     /// The most that model calls may cost in each window, in the currency of the providers'
     /// `prices`. With this limit, a call of a model without a price is refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -130,6 +131,9 @@ impl Budget {
         if spec.parent.as_ref() == Some(&spec.account) {
             return Err(BudgetError::OwnParent);
         }
+        if spec.separate && (is_mesh || spec.parent.is_some()) {
+            return Err(BudgetError::SeparateWithParent);
+        }
         if spec.per_user.is_some() && !is_mesh {
             return Err(BudgetError::PerUserOutsideMesh);
         }
@@ -147,12 +151,6 @@ impl Budget {
         self.spec.user.as_deref().and_then(cedar_id)
     }
 
-    /// What `spec.user` must be to limit the same person's single sign-on, whose users have `prefix`.
-    /// `None` unless it is an email address without a prefix or a path.
-    pub fn sign_on_user(&self, prefix: &str) -> Option<String> {
-        sign_on_name(self.spec.user.as_deref()?, prefix)
-    }
-
     /// Converts the budget to the ledger's type.
     pub fn for_ledger(&self) -> kgents_budget::Budget {
         kgents_budget::Budget {
@@ -164,6 +162,7 @@ impl Budget {
                     .parent
                     .as_ref()
                     .map(|parent| parent.get().to_owned()),
+                is_separate: self.spec.separate,
                 time_zone: self.spec.time_zone.clone(),
                 cost_micros: self.spec.cost.map(micros),
                 owner: None,
@@ -199,27 +198,14 @@ fn cedar_id(user: &str) -> Option<String> {
     if user == ANONYMOUS {
         return Some(user.to_owned());
     }
+    // A domain, a pattern or a list would be taken for one address, which nobody has.
+    if user.starts_with('@') || (user.contains('@') && user.trim().contains([' ', '*', ',', '<'])) {
+        return None;
+    }
     let name: CallerName = user.parse().ok()?;
     let id = name.id(ANY_TRUST_DOMAIN, &[]).ok()?;
     let is_local_user = id.kind() == PrincipalKind::User && !is_spiffe_id(name.as_str());
     is_local_user.then(|| id.name().to_owned())
-}
-
-fn sign_on_name(user: &str, prefix: &str) -> Option<String> {
-    let is_bare = user.parse::<CallerName>().ok()?.kind().is_none();
-    let local = cedar_id(user)?;
-    let has_prefix = user.starts_with(prefix) || user.starts_with(KUBERNETES_PREFIX);
-    if !is_bare || has_prefix || !display_name(&local).contains('@') {
-        return None;
-    }
-    let escaped = format!("{prefix}{local}");
-    let shown = display_name(&escaped).into_owned();
-    // A `_` in the prefix would be escaped along with the address.
-    Some(if cedar_id(&shown)? == escaped {
-        shown
-    } else {
-        escaped
-    })
 }
 
 /// Converts an amount of money to millionths.
@@ -230,21 +216,6 @@ pub(crate) fn micros(cost: f64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_address_needs_the_prefix_of_single_sign_on() {
-        for (user, prefix, expected) in [
-            ("eve@example.com", "oauth.", Some("oauth.eve@example.com")),
-            ("eve_40example.com", "corp-", Some("corp-eve@example.com")),
-            ("eve@example.com", "sso_", Some("sso_eve_40example.com")),
-            ("eve@example.com", "", None),
-            ("corp-eve@example.com", "corp-", None),
-            ("users/eve@example.com", "oauth.", None),
-            ("eve", "oauth.", None),
-        ] {
-            assert_eq!(sign_on_name(user, prefix).as_deref(), expected, "{user}");
-        }
-    }
 
     #[test]
     fn a_user_is_named_as_people_or_policies_know_her() {
@@ -259,6 +230,8 @@ mod tests {
             ("agents/planner", None),
             ("spiffe://other.example/users/ada", None),
             ("a b", None),
+            ("*@example.com", None),
+            ("ada@example.com, kim@example.com", None),
         ] {
             assert_eq!(cedar_id(name).as_deref(), expected, "{name}");
         }

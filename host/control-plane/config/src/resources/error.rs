@@ -69,6 +69,9 @@ pub enum BudgetError {
     /// `parent` is the account itself.
     #[error("an account cannot be its own parent")]
     OwnParent,
+    /// `separate` is set for `mesh`, or together with `parent`.
+    #[error("it takes an account without a `parent` out of `mesh`; remove it here")]
+    SeparateWithParent,
     /// `perUser` is set for an account other than `mesh`.
     #[error("users without a Budget pay from the account `mesh`; move `perUser` to its Budget")]
     PerUserOutsideMesh,
@@ -86,6 +89,7 @@ impl BudgetError {
         match self {
             Self::TimeZone(_) => "spec.timeZone",
             Self::OwnParent => "spec.parent",
+            Self::SeparateWithParent => "spec.separate",
             Self::PerUserOutsideMesh => "spec.perUser",
             Self::UserOfMesh | Self::UserName => "spec.user",
         }

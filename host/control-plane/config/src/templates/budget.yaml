@@ -1,7 +1,8 @@
 # `kgents schema budget` prints the JSON Schema of this file, for editors.
 #
-# The token budget of the whole mesh. Other accounts are allocated from this one, for
-# example with: kgents call b-gent "allocate 2000 tokens to translation"
+# The token budget of the whole mesh. Every other Budget is within this one, unless it
+# has `separate: true`. To allocate tokens from it:
+#   kgents call b-gent "allocate 2000 tokens to translation"
 apiVersion: policy.kgents.io/v1
 kind: Budget
 metadata:
@@ -12,6 +13,6 @@ spec:
   tokens: 500000000
   # hour, day, week, month or total
   window: day
-  # The limit of each user who has no Budget, within the one above. What agents
-  # spend for a user counts only with `delegation.charge: origin` in mesh.yaml.
+  # The limit of each user who has no Budget, within the one above. It includes
+  # what agents spend for her.
   # perUser: { tokens: 50000000 }

@@ -64,6 +64,7 @@ impl Model {
             let parents = ACCOUNTS[..index].iter().filter(|one| one.1 == owner);
             let parents: Vec<_> = parents.map(|one| one.0.to_owned()).collect();
             let windows = [Window::Day, Window::Day, Window::Hour, Window::Total];
+            let parent = random.choice(parents).filter(|_| random.u8(..3) > 0);
             let budget = Budget {
                 account: account.to_owned(),
                 tokens: random.u64(1000..12_000),
@@ -72,7 +73,8 @@ impl Model {
                     _ => random.choice(windows).unwrap(),
                 },
                 terms: Terms {
-                    parent: random.choice(parents).filter(|_| random.u8(..3) > 0),
+                    is_separate: parent.is_none() && random.bool(),
+                    parent,
                     cost_micros: random.bool().then(|| random.u64(1000..12_000)),
                     warn_only: account != MESH_ACCOUNT && random.u8(..8) == 0,
                     owner: owner.map(str::to_owned),
@@ -109,6 +111,13 @@ impl Model {
         let mut tokens = self.with_parents(account);
         if let Some(owner) = self.budget(account).terms.owner {
             tokens.insert(format!("namespace.{owner}"));
+        } else if tokens.is_disjoint(&self.with_parents(MESH_ACCOUNT))
+            && tokens.iter().all(|name| {
+                let budget = self.budgets.get(name);
+                budget.is_some_and(|budget| !budget.terms.is_separate)
+            })
+        {
+            tokens.extend(self.with_parents(MESH_ACCOUNT));
         } else if !tokens.contains(MESH_ACCOUNT)
             && tokens
                 .iter()
