@@ -81,7 +81,7 @@ fn a_restore_says_what_it_undoes_and_changes_nothing_until_confirmed() {
     assert_eq!(undone["agents_registered"], json!(["parrot"]), "{undone}");
     assert_eq!(undone["warnings"], json!([]), "{undone}");
     assert!(undone["audit_records"].as_u64() > Some(0), "{undone}");
-    assert_eq!(undone["tokens_spent"], 40, "{undone}");
+    assert_eq!(plan["kept"]["tokens_spent"], 40, "{plan}");
     let restore = ["restore", "mesh.tar", "--yes"];
     assert_eq!(error_code(&mesh, &restore, 1), "ALREADY_RUNNING");
 

@@ -6,6 +6,7 @@ mod exports;
 mod keys;
 mod messages;
 mod offline_commands;
+mod usage;
 
 use kgents_tests::{Agent, Client, Mesh, until};
 use serde_json::{Value, json};

@@ -26,8 +26,8 @@ pub struct RestoreArgs {
     /// else that of the backup]
     #[arg(long, value_name = "DIR")]
     pub mesh_dir: Option<PathBuf>,
-    /// Also apply the later erasures, removals and revocations in this file of `kgents audit export`
-    /// (JSON Lines); repeatable
+    /// Also apply the later erasures, removals, revocations and spending in this file of
+    /// `kgents audit export` (JSON Lines); repeatable
     #[arg(long, value_name = "FILE")]
     pub audit_export: Vec<PathBuf>,
     /// Suspend all API keys and grants until `kgents access resume`

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 
 use crate::error::{Error, cannot};
 use crate::unaudited::{CaRotation, Command};
+use crate::usage::ExportedUsage;
 
 /// The changes that later events record. Times are in milliseconds since the epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,6 +103,7 @@ pub(crate) fn is_change(event: &AgentAuditEvent) -> bool {
 pub(crate) struct Exported {
     pub changes: Changes,
     pub users: Removals,
+    pub usage: ExportedUsage,
     /// The legal holds in place, as `holds.json` has them.
     pub holds: BTreeMap<String, Value>,
     pub policies_deleted: BTreeMap<String, u64>,
@@ -148,7 +150,10 @@ impl Exported {
         let since_ms = last_event_ms(backup).map_or(backup_ms, |last_ms| {
             last_ms.saturating_add(1).min(backup_ms)
         });
-        let mut exported = Self::default();
+        let mut exported = Self {
+            usage: ExportedUsage::after(backup, since_ms),
+            ..Self::default()
+        };
         let mut events = Vec::new();
         for file in files {
             let visit = |event: AgentAuditEvent, at_ms| {
@@ -156,6 +161,9 @@ impl Exported {
                 // Another cluster's administrator may remove an address here.
                 let is_own =
                     address_of(&event).map_or(&*event.spec.agent.cluster, |(_, at)| at) == cluster;
+                if is_own {
+                    exported.usage.add(&event, at_ms);
+                }
                 if at_ms < since_ms || !is_change(&event) {
                     return;
                 }

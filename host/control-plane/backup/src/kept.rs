@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use kgents_api_keys::{Removals, Revocations, Suspension};
+use kgents_api_keys::{LoginNames, Removals, Revocations, Suspension};
 use kgents_audit::erased::Erased;
 use kgents_audit::timestamp;
 use kgents_records::store::FileTables;
@@ -65,7 +65,9 @@ pub struct KeptChanges {
     pub holds_placed: BTreeSet<String>,
     /// The number of the backup's audit records that have expired.
     pub audit_records_expired: u64,
-    /// The index after the last of those records.
+    /// The tokens that the later audit records charged, which stay spent.
+    pub tokens_spent: u64,
+    /// The index after the last of the expired records.
     #[serde(skip)]
     pub(crate) expired_before: u64,
     #[serde(skip)]
@@ -115,6 +117,7 @@ impl Folders<'_> {
         undone.note_failures(results);
         if is_same_mesh {
             let results = [
+                ("login names", self.keep_login_names()),
                 ("legal holds", self.keep_holds(&mut kept)),
                 ("pending erasures", self.keep_pending_erasures(&mut kept)),
                 (
@@ -258,6 +261,11 @@ impl Folders<'_> {
 
     fn keep_users(&self, kept: &mut KeptChanges) -> Outcome {
         self.add_removals(&Removals::read(self.present)?, kept)
+    }
+
+    fn keep_login_names(&self) -> Outcome {
+        let later = LoginNames::open(&self.present.into())?;
+        Ok(LoginNames::open(&self.backup.into())?.add_later(&later)?)
     }
 
     fn add_removals(&self, later: &Removals, kept: &mut KeptChanges) -> Outcome {

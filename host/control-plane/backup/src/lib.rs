@@ -1,8 +1,9 @@
 //! Backs up a running or stopped mesh, and restores it. All functions block.
 //!
 //! In reading order: `archive` (the file format), [`snapshots`] (copies of the open databases),
-//! `mesh_folder`, `create` (a backup), `events`, `undone` and `kept` (the changes that a restore
+//! `mesh_folder`, `create` (a backup), `events`, `undone`, `kept` and `usage` (the changes that a restore
 //! reverts and keeps), `restore`, `marker`, `swap` and `replaced` (putting an archive in place).
+//! `owner` ties a data folder to one mesh.
 //! [`transfer`] moves a mesh between its data folder and a database. [`unaudited`] gets offline commands
 //! into the audit log.
 //!
@@ -22,6 +23,7 @@ mod events;
 mod kept;
 mod marker;
 mod mesh_folder;
+mod owner;
 mod replaced;
 mod restore;
 pub mod snapshots;
@@ -29,6 +31,7 @@ mod swap;
 pub mod transfer;
 pub mod unaudited;
 mod undone;
+mod usage;
 
 pub use archive::{Contents, Header};
 pub use create::{Backup, back_up, back_up_to_file};
@@ -36,6 +39,7 @@ pub use error::Error;
 pub use kept::KeptChanges;
 pub use marker::Marker;
 pub use mesh_folder::{MeshFolder, last_mesh_folder, note_mesh_folder};
+pub use owner::Owner;
 pub use restore::{Plan, Restore, Target};
 pub use swap::{check_not_awaiting_restore, check_not_interrupted, finish_restore};
 pub use undone::RevertedChanges;

@@ -6,6 +6,7 @@ use std::path::Path;
 use kgents_audit::erased::Erased;
 use kgents_audit::timestamp;
 use kgents_ports::ownership::TaskOwner;
+use kgents_records::journal::LaterUsage;
 use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,9 @@ pub struct Marker {
     /// The owners of the tasks and conversations that began since the backup, as far as they are known.
     #[serde(default)]
     pub owners: Vec<TaskOwner>,
+    /// The ledgers that have what was spent since the backup, the most recent last.
+    #[serde(default)]
+    pub usage: Vec<LaterUsage>,
     /// The amounts that each restore undid and kept, in lines of `NAME: VALUE`.
     #[serde(default)]
     pub summary: String,

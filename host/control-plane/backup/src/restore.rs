@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use kgents_records::journal::LaterUsage;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -13,8 +14,10 @@ use crate::events::Exported;
 use crate::kept::{self, KeptChanges, Times};
 use crate::marker::Marker;
 use crate::mesh_folder::{self, MeshFolder};
+use crate::owner::Owner;
 use crate::swap;
 use crate::undone::{Folders, RevertedChanges};
+use crate::usage::ExportedUsage;
 
 /// Where to restore a backup.
 #[derive(Clone, Copy)]
@@ -23,7 +26,7 @@ pub struct Target<'a> {
     pub data_dir: &'a Path,
     /// The mesh folder, absolute; `None` for that of the last start, or else that of the backup.
     pub mesh_dir: Option<&'a Path>,
-    /// Audit exports in JSON Lines, whose later erasures, removals and revocations are applied.
+    /// Audit exports in JSON Lines, whose later erasures, removals, revocations and usage are applied.
     pub audit_exports: &'a [PathBuf],
     /// The time, in milliseconds since the epoch.
     pub now_ms: u64,
@@ -45,6 +48,9 @@ pub struct Plan {
     /// Whether it applies an audit export.
     #[serde(skip)]
     pub has_audit_export: bool,
+    /// The ledgers that have what was spent since the backup, the most recent last.
+    #[serde(skip)]
+    usage: Vec<LaterUsage>,
 }
 
 impl Plan {
@@ -72,6 +78,8 @@ impl Plan {
 /// An archive that has passed its checks. Dropping it leaves the mesh's state as it was.
 pub struct Restore {
     data_dir: PathBuf,
+    /// The mesh folder that the operator named.
+    mesh_dir: Option<PathBuf>,
     /// Its effects. The caller may set [`Plan::suspended`].
     pub plan: Plan,
     _staging: Staging,
@@ -119,6 +127,7 @@ impl Restore {
         let staging = Staging(swap::staging(data_dir));
         Ok(Self {
             data_dir: data_dir.to_owned(),
+            mesh_dir: target.mesh_dir.map(Path::to_owned),
             plan: inspect(target, input, &stopped(data_dir, &staging.0))?,
             _staging: staging,
             _lock: lock,
@@ -159,6 +168,10 @@ impl Restore {
                 .and_then(|()| mesh_folder::note_mesh_folder(&self.data_dir, Some(&folder.path)))
                 .map_err(cannot("write to", &folder.path))?;
         }
+        let written = folder.map(|folder| &folder.path);
+        if let Some(mesh_dir) = written.or(self.mesh_dir.as_ref()) {
+            Owner::record_restored(&self.data_dir, mesh_dir)?;
+        }
         swap::finish_restore(&self.data_dir)
     }
 
@@ -181,7 +194,14 @@ impl Restore {
                 .unwrap_or_default(),
         );
         let expired_before = earlier.as_ref().map_or(0, |marker| marker.expired_before);
+        // The data folder has not run since a pending marker was written, so that one is the latest.
+        let usage = earlier
+            .iter()
+            .flat_map(|marker| &marker.usage)
+            .chain(&self.plan.usage)
+            .chain(pending.iter().flat_map(|marker| &marker.usage));
         Ok(Marker {
+            usage: usage.cloned().collect(),
             erased,
             expired_before: expired_before.max(self.plan.kept.expired_before),
             backup_ms: earlier
@@ -225,6 +245,14 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
     let kept = folders.carry_over(&mut undone, exported.as_ref(), Times { backup_ms, now_ms });
     let failed = cannot("apply the later changes to", folders.backup);
     let mut kept = kept.map_err(|why| failed(io::Error::other(why.to_string())))?;
+    let exported_usage = exported.as_ref().map(|exported| &exported.usage);
+    let usage = folders.later_usage(&mut undone, exported_usage);
+    if !undone.is_other_mesh {
+        kept.tokens_spent = std::mem::take(&mut undone.tokens_spent);
+    }
+    kept.tokens_spent = kept
+        .tokens_spent
+        .max(exported_usage.map_or(0, ExportedUsage::tokens));
     let path = target
         .mesh_dir
         .map(Path::to_owned)
@@ -250,6 +278,7 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
         mesh_folder,
         suspended: false,
         has_audit_export: exported.is_some(),
+        usage,
     })
 }
 

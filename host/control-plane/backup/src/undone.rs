@@ -51,7 +51,7 @@ pub struct RevertedChanges {
     pub keys_created: BTreeSet<String>,
     /// The number of audit records that would be lost.
     pub audit_records: u64,
-    /// The tokens that those records charged.
+    /// The tokens that those records charged, if they are another mesh's.
     pub tokens_spent: u64,
     /// The reservations of the calls that were running at the backup, which count as spent.
     pub tokens_reserved: u64,

@@ -17,8 +17,8 @@ use tokio::task::block_in_place;
 /// Keeps a record well below the size limit of the audit log.
 const OWNERS_PER_EVENT: usize = 256;
 
-/// Completes `kgents restore` at the first start after it: records a `GAP`, and deletes what was erased
-/// or had expired. Call it before the first training, which would read erased feedback.
+/// Completes `kgents restore` at the first start after it: charges what was spent since the backup,
+/// records a `GAP`, and deletes what was erased or had expired. Call it before the first training, which would read erased feedback.
 pub(crate) async fn record_restore(
     layers: &Layers,
     state: &State,
@@ -30,6 +30,11 @@ pub(crate) async fn record_restore(
     let gap = marker.description();
     tracing::warn!(gap, "the data folder was restored");
     let exchange = &layers.nucleus.exchange;
+    let journal = &layers.nucleus.journal;
+    let charges_origin = exchange.delegation.settings.charges_origin;
+    for later in marker.usage {
+        journal.catch_up(later, trust_domain, charges_origin);
+    }
     let svid = nucleus_id(trust_domain);
     let mut event = exchange.event(Notice {
         kind: ActionType::Gap,
@@ -43,6 +48,8 @@ pub(crate) async fn record_restore(
     event.spec.action.diff = Some(marker.summary).filter(|summary| !summary.is_empty());
     let position = exchange.audit.conclude(event, Effects::default())?;
     exchange.audit.durable(position).await?;
+    // No record has that usage, so it must be stored before the marker goes.
+    journal.write_checkpoint().await?;
     // Otherwise any caller could take over those conversations.
     for owners in marker.owners.chunks(OWNERS_PER_EVENT) {
         let mut event = exchange.event(Notice {

@@ -15,12 +15,14 @@ mod effects;
 mod failures;
 mod handover;
 mod removed_agents;
+mod restored;
 mod sidecars;
 mod standbys;
 mod state;
 
 pub use disk_shares::{DiskShares, Room};
 pub use effects::{charged_tokens, owners, reserved_tokens};
+pub use restored::{LaterUsage, Spender, Spending};
 pub use sidecars::Shipped;
 pub use standbys::{Known, Origin};
 
@@ -249,7 +251,7 @@ impl Journal {
         let open = state.open.values().filter(|held| held.tokens > 0);
         if state
             .ledger
-            .shares_a_limit(account, open.map(|held| held.account.as_str()))
+            .shares_a_limit(account, open.flat_map(Reservation::accounts))
         {
             state.ledger.unspent(account, now_ms)
         } else {

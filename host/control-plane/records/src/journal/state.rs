@@ -112,10 +112,7 @@ impl JournalState {
         };
         let inference = event.spec.processing.inference.as_ref();
         let micros = inference.and_then(|call| call.cost_micros).unwrap_or(0);
-        let spend = (micros > 0).then(|| Entry::Spend {
-            account: reserved.account.to_string(),
-            micros,
-        });
+        let spend = (micros > 0).then(|| Entry::spend(&reserved, micros));
         [Entry::Settle { reserved, used }]
             .into_iter()
             .chain(spend)
@@ -130,8 +127,7 @@ impl JournalState {
         if let Entry::Settle { reserved, .. } = entry
             && let Some(call) = model_usage(event, &reserved.consumer)
         {
-            self.ledger
-                .count_model_call(&reserved.account, &call, at_ms);
+            self.ledger.count_reserved_call(reserved, &call, at_ms);
         }
     }
 
@@ -154,10 +150,7 @@ impl JournalState {
             tokens,
             "charging the reservation of an interrupted call as spent"
         );
-        let spend = Entry::Spend {
-            account: reserved.account.to_string(),
-            micros: reserved.cost_micros,
-        };
+        let spend = Entry::spend(&reserved, reserved.cost_micros);
         self.ledger.replay(&spend, now_ms);
         let used = tokens;
         self.ledger
@@ -171,11 +164,25 @@ impl JournalState {
         tasks: &Tasks,
         chains: &mut Restorer<'_>,
     ) -> Result<(), Error> {
+        let carried = self.replay_accounts(position, record)?;
+        for owner in carried.task.iter().chain(&carried.conversations) {
+            tasks.remember(owner);
+        }
+        chains.apply(carried.chain, carried.at_ms);
+        Ok(())
+    }
+
+    /// Applies a record to the ledger and the senders' accounts, and returns its other effects.
+    pub fn replay_accounts(
+        &mut self,
+        position: u64,
+        record: &Record,
+    ) -> Result<RecordEffects, Error> {
         let (event, carried, is_intent) = match record {
             Record::Intent(intent) => (&intent.event, &intent.carried, true),
             Record::Outcome(outcome) => (&outcome.event.metadata.name, &outcome.carried, false),
         };
-        let carried: RecordEffects = match carried {
+        let mut carried: RecordEffects = match carried {
             None => RecordEffects::default(),
             Some(carried) => serde_json::from_str(carried.get())
                 .map_err(|source| Error::Carried { position, source })?,
@@ -195,7 +202,7 @@ impl JournalState {
         {
             self.charge_interrupted(event, reserved.clone(), carried.at_ms);
         }
-        if let Some(change) = carried.sidecar {
+        if let Some(change) = carried.sidecar.take() {
             let account = self.sidecars.entry(change.id).or_default();
             if let Some(shipped) = change.shipped {
                 account.shipped = shipped;
@@ -208,10 +215,10 @@ impl JournalState {
                 self.ledger.replay(entry, carried.at_ms);
             }
         }
-        if let Some(advance) = carried.advance {
+        if let Some(advance) = carried.advance.take() {
             self.set_advance(advance);
         }
-        for entry in carried.ledger {
+        for entry in std::mem::take(&mut carried.ledger) {
             match entry {
                 Entry::Reserve(reservation) => {
                     self.open.insert(event.clone(), reservation.clone());
@@ -241,11 +248,7 @@ impl JournalState {
                 entry => self.ledger.replay(&entry, carried.at_ms),
             }
         }
-        for owner in carried.task.iter().chain(&carried.conversations) {
-            tasks.remember(owner);
-        }
-        chains.apply(carried.chain, carried.at_ms);
-        Ok(())
+        Ok(carried)
     }
 }
 

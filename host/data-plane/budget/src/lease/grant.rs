@@ -286,6 +286,25 @@ impl Grant {
         Some(entry)
     }
 
+    /// Continues with the state that the holder's lease had before the ledger was restored. The ledger
+    /// must have its usage already.
+    pub fn catch_up(&mut self, later: Self, ledger: &mut Ledger, now_ms: u64) {
+        if later.lease == self.lease && later.used < self.used {
+            return;
+        }
+        self.release(ledger, 0, now_ms);
+        *self = later;
+        if self.held() > 0 {
+            ledger.replay(&Entry::Reserve(self.reservation(self.held())), now_ms);
+        }
+    }
+
+    /// Counts reported usage for which the ledger has been charged without this record.
+    pub fn add_used(&mut self, tokens: u64) {
+        self.used = self.used.saturating_add(tokens);
+        self.granted = self.granted.max(self.used.saturating_add(self.returned));
+    }
+
     /// The tokens that are reserved for the holder, as of its last report.
     pub const fn held(&self) -> u64 {
         if self.is_ended || self.write_off.is_some() {
@@ -341,11 +360,11 @@ impl Grant {
 
     fn reservation(&self, tokens: u64) -> Reservation {
         Reservation {
-            cost_micros: 0,
             account: self.account.as_str().into(),
             consumer: self.consumer.as_str().into(),
             namespace: self.namespace.clone(),
             tokens,
+            ..Reservation::default()
         }
     }
 }

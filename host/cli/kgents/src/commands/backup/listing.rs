@@ -12,7 +12,7 @@ pub const RESUME: &str = "The API keys and grants are suspended. Review `kgents 
     `kgents access show`, revoke what must not return, and run `kgents access resume ID` or `--all`.";
 const UNKNOWN: &str = "Later revocations are unknown. Keys, grants, users, agents and erased data \
     that were removed after the backup can come back, and so can retired signing keys. Later holds, \
-    pauses and stops can end.";
+    pauses and stops can end, and budgets can get back what was spent.";
 const WITHOUT_EXPORT: &str = "Restore with --audit-export FILE to apply what an audit export shows, \
     and repeat the other changes.";
 const WITH_EXPORT: &str = "Repeat the changes that the audit export does not show.";
@@ -127,7 +127,7 @@ fn undone_rows(undone: &RevertedChanges) -> Vec<String> {
         ("registered agents", names(&undone.agents_registered), "repeat `kgents agents add`"),
         ("new API keys", names(&undone.keys_created), "replace them with `kgents keys create`"),
         ("audit records", count(undone.audit_records), "sidecars ship theirs again, and a GAP covers the rest"),
-        ("tokens spent", count(undone.tokens_spent), "they can be spent again"),
+        ("tokens spent", count(undone.tokens_spent), "they were another mesh's"),
     ];
     let rows = rows.iter().filter(|(_, value, _)| !value.is_empty());
     rows.map(|(label, value, remedy)| format!("  {label}: {value}; {remedy}"))
@@ -163,6 +163,7 @@ fn kept_rows(kept: &KeptChanges) -> Vec<String> {
             kept.callers_erased as u64,
         ),
         ("expired audit records", kept.audit_records_expired),
+        ("tokens spent", kept.tokens_spent),
     ];
     let counted = counted.into_iter().filter(|(_, count)| *count > 0);
     let pending = (kept.erasures_pending > 0).then(|| {
