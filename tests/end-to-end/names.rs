@@ -1,5 +1,7 @@
 //! A new agent does not inherit the access of a removed agent of the same name.
 
+mod deleted_agents;
+
 use std::fs;
 
 use kgents_tests::http::message;
@@ -211,26 +213,28 @@ fn a_name_stays_reserved_while_its_grants_cannot_be_revoked() {
     let old = Agent::start();
     let new = Agent::start();
     add(&mesh, &old);
-    grant(&mesh, "--user ada --agent parrot");
+    let id = grant(&mesh, "--user ada --agent parrot");
+    let file = format!("policies/{id}.cedar");
+    let text = fs::read_to_string(mesh.dir().join(&file)).unwrap();
     let until_policies = |are_valid: bool| {
         until("the policies to be read", || {
             let problems = mesh.client().get("/v1/policies").json()["problems"].clone();
             ((problems == json!([])) == are_valid).then_some(())
         });
     };
-    mesh.write("policies/broken.cedar", "permit (");
+    mesh.write(&file, "permit (");
     until_policies(false);
     let removed = run(&mesh, "agents remove parrot");
     assert_has(removed["notes"].to_string(), "stays reserved");
     let refused = mesh.cli(&["agents", "add", &new.card_url()]).ended(1);
-    assert_has(refused.stderr, "the policies do not load");
+    assert_has(refused.stderr, "was edited");
     mesh.write(FILE, &new.card().to_string());
     until("the refusal", || {
         mesh.log().contains("stays reserved").then_some(())
     });
     until_served(&mesh, None);
 
-    fs::remove_file(mesh.dir().join("policies/broken.cedar")).unwrap();
+    mesh.write(&file, &text);
     until_policies(true);
     until_served(&mesh, Some(&new));
     assert_eq!(status(&mesh.client_of("ada"), "parrot"), 404);

@@ -74,12 +74,10 @@ fn a_removal_that_keeps_access_or_is_refused_revokes_no_sidecar() {
     });
 
     let card = pair.agent.card().to_string();
-    pair.mesh.write(
-        "agents/planner.json",
-        &card
-            .replace("parrot", "planner")
-            .replace("Parrot", "planner"),
-    );
+    let card = card
+        .replace("parrot", "planner")
+        .replace("Parrot", "planner");
+    pair.mesh.write("agents/planner.json", &card);
     until("the card of the file", || {
         (pair.mesh.client().get("/v1/agents/planner").status == 200).then_some(())
     });
@@ -89,9 +87,19 @@ fn a_removal_that_keeps_access_or_is_refused_revokes_no_sidecar() {
     until("the card to go", || {
         (pair.mesh.client().get("/v1/agents/planner").status == 404).then_some(())
     });
-    assert!(revoked(&pair.mesh).is_empty());
+    let refused = pair.until_refused("hello", "UNAUTHENTICATED");
+    assert!(revoked(&pair.mesh).is_empty(), "{}", refused.text());
+    until("the reason", || {
+        let answer = pair.say("hello").text();
+        answer.contains("its card was deleted").then_some(())
+    });
+    pair.mesh.write("agents/planner.json", &card);
     pair.until_answered();
 
+    std::fs::remove_file(pair.mesh.dir().join("agents/planner.json")).unwrap();
+    until("the card to go again", || {
+        (pair.mesh.client().get("/v1/agents/planner").status == 404).then_some(())
+    });
     let removed = pair.mesh.json(&["agents", "remove", "planner"]);
     assert_eq!(removed["revoked"], json!(["identity:planner"]));
     until_refused(&pair.planner);

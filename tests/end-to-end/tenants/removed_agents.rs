@@ -1,6 +1,6 @@
 //! The release of a tenant's agent ends only that tenant's identity.
 
-use kgents_tests::Agent;
+use kgents_tests::{Agent, Client};
 use serde_json::json;
 
 use super::cluster::{Cluster, Key};
@@ -21,9 +21,15 @@ fn releasing_a_tenants_name_revokes_only_the_pods_of_its_namespace() {
     let _sidecars = ["calc.team", "calc.other", "calc"].map(|name| Pod::start(mesh, name));
     let pods = ["team", "other"].map(|namespace| cluster.pod(namespace, "calc"));
     let statuses = || pods.each_ref().map(|pod| pod.get("/v1/me").status);
+    let job = mesh.json(&["keys", "create", "--agent", "calc"]);
+    let job = Client::new(mesh.url(), job["key"].as_str());
 
     cluster.delete(&key);
+    assert_eq!(statuses(), [401, 200]);
+    assert_eq!(job.get("/v1/me").status, 200, "it is not the tenant's");
+    cluster.apply(&key, &cluster.prepare(&key, &spec), 1);
     assert_eq!(statuses(), [200, 200]);
+    cluster.delete(&key);
     let removed = mesh.json(&["agents", "remove", "calc"]);
     assert_eq!(removed["revoked"], json!(["identity:calc.team"]));
     assert_eq!(statuses(), [401, 200]);

@@ -1,7 +1,8 @@
 //! Reserves the name of a removed agent, because grants and callers still refer to that name.
 //!
-//! The same agent may return at any time. Another one gets the name only after
-//! [`Registry::release_name`], whose caller ends the removed agent's access first.
+//! The same agent may return at any time, and its credentials are refused until then. Another one
+//! gets the name only after [`Registry::release_name`], whose caller ends the removed agent's access
+//! first.
 
 use crate::{Entry, Registry, unavailable};
 use kgents_codecs::card::Card;
@@ -31,6 +32,9 @@ pub struct Reservation {
     file: Option<String>,
     /// The registry's revision at the removal.
     revision: u64,
+    /// Whether the removed agent's access was ended, and the name now waits for `namespace`.
+    #[serde(default)]
+    is_passed_on: bool,
 }
 
 impl Reservation {
@@ -41,6 +45,7 @@ impl Reservation {
             endpoint: endpoint_digest(&agent.card),
             file: agent.origin.file().filter(|_| has_file).map(str::to_owned),
             revision,
+            is_passed_on: false,
         }
     }
 
@@ -78,6 +83,8 @@ pub(crate) struct Names {
     /// The reserved names that another agent wants, where no namespace is involved.
     wanted: Mutex<BTreeMap<String, Origin>>,
     newly_wanted: Notify,
+    /// The files of the mesh folder's cards that are refused for a mistake, by the agent's name.
+    refused_cards: Mutex<BTreeMap<String, String>>,
     releases: AtomicU64,
 }
 
@@ -98,6 +105,30 @@ impl Registry {
     pub fn reservation(&self, name: &str) -> Option<Reservation> {
         let reservation = self.names.reserved.lock().get(name).cloned();
         reservation.filter(|_| self.directory().agent(name).is_none())
+    }
+
+    /// Whether a calling agent, `NAME` or a pod's `NAME.NAMESPACE`, is one whose card was deleted. An
+    /// agent that never had a card is not, and nor is one whose file has a mistake.
+    pub fn is_deleted_agent(&self, caller: &str) -> bool {
+        let (name, namespace) = match caller.rsplit_once('.') {
+            Some((name, namespace)) => (name, Some(namespace)),
+            None => (caller, None),
+        };
+        let Some(reservation) = self.reservation(name) else {
+            return false;
+        };
+        let owner = reservation.namespace.as_deref();
+        // A tenant must not be able to lock out a caller by creating and deleting a card of its name.
+        let is_own =
+            owner == namespace || (namespace.is_none() && owner == self.mesh_namespace.as_deref());
+        let has_mistake = reservation.file.is_some()
+            && self.names.refused_cards.lock().get(name) == reservation.file.as_ref();
+        is_own && !has_mistake && !reservation.is_passed_on
+    }
+
+    /// Records the mesh folder's cards that are refused for a mistake: each agent's name and file.
+    pub fn set_refused_cards(&self, files: BTreeMap<String, String>) {
+        *self.names.refused_cards.lock() = files;
     }
 
     /// Returns the reservation that keeps this entry from its name.
@@ -155,7 +186,12 @@ impl Registry {
         let _changing = self.changing.lock();
         match (self.reservation(name), namespace) {
             (Some(old), namespace @ Some(_)) => {
-                self.reserve(name, Reservation { namespace, ..old })?;
+                let next = Reservation {
+                    namespace,
+                    is_passed_on: true,
+                    ..old
+                };
+                self.reserve(name, next)?;
             }
             _ => self.unreserve(name)?,
         }

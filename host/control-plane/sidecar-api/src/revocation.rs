@@ -39,6 +39,18 @@ impl Sidecars {
         Ok(revoked_ms)
     }
 
+    /// The SPIFFE IDs of the listed sidecars whose agent's card was deleted.
+    pub(crate) fn of_deleted_agents(&self) -> Vec<String> {
+        let domain = &self.settings().trust_domain;
+        let is_deleted = |svid: &&String| {
+            let caller = identity::principal(svid, domain);
+            caller.is_some_and(|caller| self.services.registry.is_deleted_agent(caller.name()))
+        };
+        let members = self.members.lock();
+        let all = members.all.values().map(|member| &member.svid);
+        all.filter(is_deleted).cloned().collect()
+    }
+
     fn agent_id(&self, name: &str) -> Option<CallerId> {
         CallerId::new(&self.settings().trust_domain, PrincipalKind::Agent, name).ok()
     }

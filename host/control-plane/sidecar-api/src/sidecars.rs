@@ -279,10 +279,16 @@ impl Sidecars {
         self.find_endpoints();
         let encoder = self.services.registry.embedder().name().map(str::to_owned);
         let credit = self.credit_tables();
-        let needing_relay = self
+        let mut needing_relay = self
             .members
             .lock()
             .needing_relay(self.policy_decider().as_ref());
+        // A deleted agent's sidecar relays its calls, and is told why they are refused. Callees refuse
+        // one that does not. It stays a member here, since the card may return.
+        let mut revoked = Arc::unwrap_or_clone(self.revoked());
+        let deleted = self.of_deleted_agents();
+        revoked.extend(deleted.iter().map(|svid| (svid.clone(), u64::MAX)));
+        needing_relay.extend(deleted);
         let sidecar_state = SidecarState {
             needing_relay,
             credit,
@@ -292,7 +298,7 @@ impl Sidecars {
             },
             bundle: self.certificates.bundle(),
             processes: self.members.lock().active() + 1,
-            revoked: &self.certificates.peers.revoked(),
+            revoked: &revoked,
             endpoints: self.detour.endpoints.load_full(),
         };
         match self.published.lock().refresh(&self.services, sidecar_state) {

@@ -20,6 +20,12 @@ impl Revocations {
     }
 }
 
+impl Extend<(String, u64)> for Revocations {
+    fn extend<I: IntoIterator<Item = (String, u64)>>(&mut self, more: I) {
+        self.0.extend(Self::from_iter(more).0);
+    }
+}
+
 impl FromIterator<(String, u64)> for Revocations {
     fn from_iter<I: IntoIterator<Item = (String, u64)>>(all: I) -> Self {
         let all = all.into_iter();

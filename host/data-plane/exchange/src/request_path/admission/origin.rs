@@ -9,7 +9,7 @@ use kgents_ports::principal::Principal;
 use kgents_types::caller::PrincipalKind;
 use kgents_types::{Failure, FailureKind};
 
-/// Refuses a chain whose first caller is a user who has been removed.
+/// Refuses a chain whose first caller is a user or an agent that has been removed.
 pub(super) fn check_user(identity: &dyn Identity, hop: &Hop) -> Result<(), Refusal> {
     let Some(origin) = delegating(hop) else {
         return Ok(());
@@ -40,6 +40,7 @@ pub(crate) fn check_not_removed(
     let origin = principal.origin();
     match origin.kind() {
         PrincipalKind::User => identity.check_user(origin),
+        PrincipalKind::Agent => identity.check_agent(origin),
         _ => Ok(()),
     }
 }

@@ -253,6 +253,7 @@ impl OpenStream {
         }
         let Credential { peer, token, .. } = &self.credential;
         if let Some(peer) = peer {
+            identity.check_agent(&peer.who)?;
             return peer.revocation.check();
         }
         let Some(token) = token else {
