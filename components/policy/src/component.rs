@@ -5,7 +5,7 @@ mod bindings {
 }
 
 use bindings::exports::kgents::policy::{
-    arguments, authorization as wit, linting, slicing, splitting, tooling,
+    arguments, authorization as wit, conditions, linting, slicing, splitting, tooling,
 };
 
 struct Component;
@@ -79,6 +79,18 @@ impl arguments::Guest for Component {
         let queries: Vec<crate::Query> = all(queries);
         let set = set.get::<crate::PolicySet>();
         set.arguments_read(&subject.into(), &queries)
+    }
+}
+
+impl conditions::Guest for Component {
+    fn permits(
+        set: wit::PolicySetBorrow<'_>,
+        subject: wit::Subject,
+        queries: Vec<wit::Query>,
+    ) -> Vec<Vec<u32>> {
+        let queries: Vec<crate::Query> = all(queries);
+        let set = set.get::<crate::PolicySet>();
+        set.conditional_permits(&subject.into(), &queries)
     }
 }
 

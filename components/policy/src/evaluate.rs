@@ -9,6 +9,7 @@ use cedar_policy::{
 };
 
 use crate::condition::Call;
+use crate::conditional::granted_actions;
 use crate::entity::{Party, SchemaMismatch, expressions};
 use crate::index::{Class, Indexes, Keys};
 use crate::query::{DEFAULT_DENY, POLICY_ERROR, Query, Subject, Verdict};
@@ -64,7 +65,30 @@ impl<'a> Evaluator<'a> {
 
     /// Returns the numbers of the policies whose scope matches a query, in arbitrary order.
     pub fn in_scope(&self, query: &Query) -> Vec<u32> {
-        let Some(action) = self.vocabulary.action(&query.action) else {
+        self.in_scope_of(&query.action, query)
+    }
+
+    /// Returns the numbers of the permits whose conditions a grant for a denied query would lift.
+    pub fn conditional_permits(&self, query: &Query) -> BTreeSet<u32> {
+        let is_lifted = |number: &u32| {
+            let permit = self.indexes.conditional.get(number);
+            permit.is_some_and(|permit| permit.is_lifted_for(query))
+        };
+        let of_action = |action: &str| {
+            self.in_scope_of(action, query)
+                .into_iter()
+                .filter(is_lifted)
+        };
+        let own: BTreeSet<u32> = of_action(&query.action).collect();
+        if !own.is_empty() {
+            return own;
+        }
+        let others = granted_actions(query).iter();
+        others.flat_map(|action| of_action(action)).collect()
+    }
+
+    fn in_scope_of(&self, action: &str, query: &Query) -> Vec<u32> {
+        let Some(action) = self.vocabulary.action(action) else {
             return Vec::new();
         };
         let classes = self.classes(action, &self.resource(query), Known::All);

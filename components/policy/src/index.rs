@@ -16,6 +16,7 @@ use cedar_policy::{
     ResourceConstraint,
 };
 
+use crate::conditional::Conditional;
 use crate::problem::Problem;
 use crate::schema::Vocabulary;
 use crate::tool_rule::{Known, ToolRule};
@@ -30,6 +31,8 @@ pub(crate) struct Indexes {
     partial: Option<[Index; 2]>,
     /// By position among the sorted ids.
     pub rules: HashMap<u32, ToolRule>,
+    /// The permits whose condition limits access, by the same position.
+    pub conditional: HashMap<u32, Conditional>,
     /// The groups in the principal scope of a `forbid` or an `@approval`.
     pub restricted_groups: Vec<EntityUid>,
 }
@@ -41,9 +44,11 @@ impl Indexes {
         policies: impl Iterator<Item = (u32, (Policy, Option<ToolRule>))>,
     ) -> Result<Self, Problem> {
         let mut rules = HashMap::new();
+        let mut conditional = HashMap::new();
         let mut written = Vec::new();
         for (number, (policy, rule)) in policies {
             rules.extend(rule.map(|rule| (number, rule)));
+            conditional.extend(Conditional::of(&policy).map(|kind| (number, kind)));
             written.push((number, policy));
         }
         let index = |known| {
@@ -70,6 +75,7 @@ impl Indexes {
             exact: index(Known::All)?,
             partial,
             rules,
+            conditional,
         })
     }
 

@@ -12,6 +12,7 @@
 //! (parsing and validation), `index`, `entity`, `unknown_groups` and `evaluate`, `policy_set`, `component`.
 //! For policies about tools: `logic`, `expression`, `condition`, `spelling`, `comparison`,
 //! `views`, `tool_rule`, `call_context`, and the warnings in [`lint`]. For sidecars: `split`.
+//! For explanations: `conditional`.
 
 mod call_context;
 mod chain;
@@ -19,6 +20,7 @@ mod comparison;
 #[cfg(target_family = "wasm")]
 mod component;
 mod condition;
+mod conditional;
 mod entity;
 mod evaluate;
 mod expression;

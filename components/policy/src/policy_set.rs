@@ -33,12 +33,12 @@ impl PolicySet {
     /// Every problem in every file, in file order.
     pub fn load(sources: &[Source]) -> Result<Self, Vec<Problem>> {
         let vocabulary = Vocabulary::get().map_err(|problem| vec![problem])?;
-        let policies = load(vocabulary, sources)?.into_iter();
-        let policies: Vec<_> = policies.map(|it| (it.policy, it.rule)).collect();
+        let policies = load(vocabulary, sources)?;
         let (ids, texts) = policies
             .iter()
-            .map(|(policy, _)| (id_of(policy), text_with_id(policy)))
+            .map(|it| (id_of(&it.policy), text_with_id(it.written())))
             .unzip();
+        let policies = policies.into_iter().map(|it| (it.policy, it.rule));
         let has_shadows = sources.iter().any(|source| source.name == SHADOW);
         let evaluated = (0..)
             .zip(policies)
@@ -73,6 +73,15 @@ impl PolicySet {
         let evaluator = Evaluator::new(self.vocabulary, &self.indexes, subject);
         let paths = |query| Vec::from_iter(evaluator.arguments_read(query));
         queries.iter().map(paths).collect()
+    }
+
+    /// Returns, for each query that no policy permits, the permits whose conditions a grant for it would
+    /// lift, as ascending indices into [`Self::ids`].
+    #[must_use]
+    pub fn conditional_permits(&self, subject: &Subject, queries: &[Query]) -> Vec<Vec<u32>> {
+        let evaluator = Evaluator::new(self.vocabulary, &self.indexes, subject);
+        let permits = |query| Vec::from_iter(evaluator.conditional_permits(query));
+        queries.iter().map(permits).collect()
     }
 
     /// Returns the policies that [`Self::evaluate`] would check, as files that give the same

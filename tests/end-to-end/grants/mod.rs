@@ -1,6 +1,7 @@
 //! `kgents access`: grants, revocations, and reports of who can use what.
 
 mod commands;
+mod conditions;
 mod deployments;
 mod property;
 mod reports;

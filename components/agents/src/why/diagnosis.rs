@@ -157,6 +157,17 @@ pub(super) fn principal_kind(call: &Call) -> Option<PrincipalKind> {
     CallerRef::of(&call.principal).map(CallerRef::kind)
 }
 
+/// The permits that give the denied caller such access only under a condition.
+pub(super) fn conditional_permits(call: &Call) -> Vec<&str> {
+    let ids = call.policy.strip_prefix("conditional:");
+    ids.unwrap_or_default().lines().collect()
+}
+
+/// Quotes policy ids, and joins them with `conjunction`.
+pub(super) fn listed(ids: &[&str], conjunction: &str) -> String {
+    format!("`{}`", ids.join(&format!("` {conjunction} `")))
+}
+
 /// A group's display name, with its Cedar ID if that differs: a policy must name the latter.
 fn group_name(cedar_id: &str) -> String {
     let name = display_name(cedar_id);
@@ -196,7 +207,8 @@ fn decision(call: &Call) -> Option<(Step, String, String)> {
     } else if let Some((rule, step, text)) = MESH_RULES.iter().find(|(rule, ..)| rule == policy) {
         (*step, *rule, format!("No policy refused it: {text}."))
     } else if !call.denied_action.is_empty() {
-        (Step::Policy, policy.as_str(), policy_denial(call))
+        let name = conditional_permits(call).first().copied();
+        (Step::Policy, name.unwrap_or(policy), policy_denial(call))
     } else if !account.is_empty() {
         let owner = display_account(account);
         let text = format!("The budget of `{owner}` did not cover the call.");
@@ -269,10 +281,21 @@ fn policy_denial(call: &Call) -> String {
             format!(" The groups of `{name}` were: {}.", groups.join(", "))
         }
     };
-    let text = match call.policy.as_str() {
-        "default-deny" => format!("No policy permitted {subject} to {what}.{groups}"),
-        "policy-error" => format!("A policy failed to evaluate, so {subject} could not {what}."),
-        policy => format!("The policy `{policy}` forbade {subject} to {what}."),
+    let unpermitted = format!("No policy permitted {subject} to {what}.{groups}");
+    let text = match (call.policy.as_str(), conditional_permits(call).as_slice()) {
+        ("default-deny", _) => unpermitted,
+        ("policy-error", _) => {
+            format!("A policy failed to evaluate, so {subject} could not {what}.")
+        }
+        (policy, []) => format!("The policy `{policy}` forbade {subject} to {what}."),
+        (_, [permit]) => format!(
+            "{unpermitted} The policy `{permit}` gives access only under a condition, and does not \
+             cover this call."
+        ),
+        (_, permits) => format!(
+            "{unpermitted} The policies {} give access only under conditions, and do not cover this call.",
+            listed(permits, "and")
+        ),
     };
     match call.reason() {
         Reason::UnknownAgent => {

@@ -1,8 +1,9 @@
 //! Explains a request from its records. `blame` finds the call that caused a failure, `diagnosis`
-//! names the step that decided it, `remedy` says what to do, and `tree` draws the calls.
+//! names the step that decided it, `remedy` and `permission` say what to do, and `tree` draws the calls.
 
 mod blame;
 mod diagnosis;
+mod permission;
 mod remedy;
 #[cfg(test)]
 mod tests;
@@ -11,7 +12,7 @@ mod tree;
 pub use blame::find_cause;
 
 use crate::bindings::explaining::{
-    Call, Ending, Explanation, Finding, Request, Surroundings, Trend,
+    Advice, Call, Ending, Explanation, Finding, Request, Surroundings, Trend,
 };
 use crate::callers::shown;
 use crate::codes::{ActionType, RoutingMethod};
@@ -84,6 +85,13 @@ pub fn explain(request: &Request, surroundings: &Surroundings) -> Explanation {
         rows,
         cause: finding,
         next,
+    }
+}
+
+fn advice(text: impl Into<String>, command: impl Into<Option<String>>) -> Advice {
+    Advice {
+        text: text.into(),
+        command: command.into(),
     }
 }
 

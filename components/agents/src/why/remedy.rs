@@ -1,14 +1,11 @@
 //! Says what to do after a failure, with the command that mends it or checks the repair.
 
-use kgents_caller::{
-    CallerRef, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind, USER_ACCOUNT_PREFIX,
-    display_account, is_spiffe_id, shell_word,
-};
+use kgents_caller::{USER_ACCOUNT_PREFIX, display_account, is_spiffe_id, shell_word};
 
-use super::diagnosis::{Step, other_cluster, principal_kind, principal_name};
+use super::diagnosis::{Step, other_cluster};
+use super::{advice, permission};
 use crate::bindings::explaining::{Advice, Call, Ending, Request, Surroundings};
-use crate::callers::is_address;
-use crate::codes::{Cause, PolicyAction, Reason, RoutingMethod};
+use crate::codes::{Cause, Reason, RoutingMethod};
 
 const CHECK: &str = "kgents check";
 
@@ -41,13 +38,6 @@ const PROVIDER_REPAIRS: [(Cause, &str); 4] = [
     (Cause::CredentialsRejected, "put a valid key into the `key_file` of {}"),
     (Cause::SecretMissing, "put the key into the `key_file` of {}"),
 ];
-
-fn advice(text: impl Into<String>, command: impl Into<Option<String>>) -> Advice {
-    Advice {
-        text: text.into(),
-        command: command.into(),
-    }
-}
 
 /// The advice after the failure of `call` in `step`.
 pub(super) fn after_failure(call: &Call, step: Step, is_operator: bool) -> Advice {
@@ -167,7 +157,7 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             "send the message with a new `contextId`, or without one",
             None,
         ),
-        (Step::Policy, _) => permission(call, is_operator)?,
+        (Step::Policy, _) => permission::advise(call, is_operator),
         (Step::Login, _) => advice(
             "the user logs in there with",
             format!("kgents connect {target}"),
@@ -269,102 +259,6 @@ fn general(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
         Step::RateLimit | Step::Budget => advice("try again later", None),
         _ => return None,
     })
-}
-
-/// The grant, or else the policy, that would permit a denied action.
-fn permission(call: &Call, is_operator: bool) -> Option<Advice> {
-    let you = if is_operator {
-        ""
-    } else {
-        "ask an operator to "
-    };
-    let name = principal_name(call);
-    let action = call.denied_action.as_str();
-    let mut groups = call.groups.iter().flatten();
-    if groups.any(|group| group.ends_with("(unknown)")) {
-        let text = format!(
-            "{you}have the issuer put the groups of `{name}` into the token; while they are unknown, \
-             every `forbid` of a group applies"
-        );
-        return Some(advice(text, None));
-    }
-    match call.policy.as_str() {
-        "default-deny" => {}
-        "policy-error" => {
-            let text = format!(
-                "{you}correct the policy, which must test an optional argument with `has`, then run"
-            );
-            return Some(advice(text, "kgents policy check".to_owned()));
-        }
-        policy => {
-            let text =
-                format!("{you}narrow or remove `{policy}`, since no grant overrides a `forbid`");
-            return Some(advice(text, None));
-        }
-    }
-    let (flag, entity) = match principal_kind(call) {
-        Some(PrincipalKind::Agent) => ("--calling-agent", "Agent"),
-        Some(PrincipalKind::Reflex) => {
-            let command = format!("kgents access grant --reflex {}", shell_word(&name));
-            return Some(advice(format!("{you}grant the access"), command));
-        }
-        _ => ("--user", "User"),
-    };
-    let principal = CallerRef::of(&call.principal);
-    let what = match (call.denied_action(), call.target.strip_prefix("model:")) {
-        (PolicyAction::ActAlone, _) => return None,
-        (PolicyAction::Infer, Some(model)) => format!("--model {}", shell_word(model)),
-        (PolicyAction::List | PolicyAction::Invoke, None) if call.is_tool => {
-            format!(
-                "--agent {} --tools {}",
-                shell_word(&call.target),
-                shell_word(&call.item)
-            )
-        }
-        (
-            PolicyAction::List
-            | PolicyAction::Invoke
-            | PolicyAction::Route
-            | PolicyAction::ReadTask
-            | PolicyAction::CancelTask,
-            None,
-        ) if call.target != "mesh" => {
-            format!("--agent {}", shell_word(&call.target))
-        }
-        _ => {
-            let cedar_id = principal.map_or(&*name, |principal| principal.name());
-            return Some(advice(
-                format!(
-                    "{you}add a policy such as `permit (principal == {entity}::\"{cedar_id}\", action == Action::\"{action}\", resource);`"
-                ),
-                None,
-            ));
-        }
-    };
-    // A grant names only a cluster's own callers.
-    if !call.decided_in.is_empty() {
-        let cedar_id = &call.principal;
-        let text = if principal.is_some_and(|principal| principal.name() != name) {
-            format!("{you}add a policy that permits {name} ({cedar_id}) to {action} it")
-        } else {
-            format!("{you}add a policy that permits {cedar_id} to {action} it")
-        };
-        return Some(advice(text, None));
-    }
-    let grantee = shell_word(&unambiguous(&name)).into_owned();
-    let command = format!("kgents access grant {flag} {grantee} {what}");
-    Some(advice(format!("{you}grant the access"), command))
-}
-
-/// Writes a local user's email address as a path. With single sign-on, the address alone also stands
-/// for the issuer's user.
-fn unambiguous(name: &str) -> String {
-    let has_issuer = name.starts_with(OAUTH_PREFIX_DEFAULT) || name.starts_with(KUBERNETES_PREFIX);
-    if is_address(name) && !has_issuer {
-        format!("{}/{name}", PrincipalKind::User.collection())
-    } else {
-        name.to_owned()
-    }
 }
 
 /// The advice for a request in which no call has failed, if it needs any.

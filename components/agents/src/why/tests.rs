@@ -164,6 +164,41 @@ fn a_name_in_a_command_stays_one_word() {
 }
 
 #[test]
+fn a_permit_with_a_condition_is_named_in_place_of_a_grant() {
+    for action in ["invoke", "list", "act-alone", "allocate"] {
+        let mut request = request("0 shop DENIED 0-1");
+        request.calls[0].policy = "conditional:own-folder\nstaff/small-refunds".into();
+        request.calls[0].denied_action = action.into();
+        let explanation = explain(&request, &around(None));
+        let text = explanation.text;
+        assert!(
+            text.contains("`own-folder` and `staff/small-refunds`"),
+            "{text}"
+        );
+        assert!(
+            !text.contains("grant") && !text.contains("permit ("),
+            "{text}"
+        );
+        assert_eq!(explanation.cause.unwrap().name, "own-folder");
+    }
+}
+
+#[test]
+fn an_agent_without_a_user_is_told_of_the_header_and_of_the_grant() {
+    for (target, options) in [("shop", "--agent shop"), ("model:small", "--model small")] {
+        let mut request = request(&format!("0 {target} DENIED 0-1"));
+        let call = &mut request.calls[0];
+        call.principal = "spiffe://kgents.io/agents/planner".into();
+        call.policy = "default-deny".into();
+        call.denied_action = "act-alone".into();
+        let next = explain(&request, &around(None)).next.unwrap();
+        assert!(next.text.contains("`baggage`"), "{}", next.text);
+        let expected = format!("kgents access grant --calling-agent planner {options}");
+        assert_eq!(next.command, Some(expected));
+    }
+}
+
+#[test]
 fn people_read_the_display_name_and_cedar_text_has_the_cedar_id() {
     let mut request = request("0 shop DENIED 0-1");
     let call = &mut request.calls[0];

@@ -7,6 +7,7 @@
     reason = "tests"
 )]
 
+mod conditional;
 mod documented;
 mod lint;
 mod problems;

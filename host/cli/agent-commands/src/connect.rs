@@ -32,7 +32,7 @@ pub async fn connect(args: &ConnectArgs, context: &Context) -> Result<Exit, Fail
     else {
         let message = format!("no policy lets you call `{name}`");
         return Err(Failure::new(Exit::Denied, "DENIED", message)
-            .hint("an operator can run kgents access grant"));
+            .hint("an operator can see why with kgents policy explain"));
     };
     context.output.note(&format!("log in at {}", safe(&link)));
     // The local operator has no other way to log in to the console than her token.

@@ -13,6 +13,7 @@ impl Default for AllowAll {
     fn default() -> Self {
         Self(PolicyDecision {
             denies_origin: false,
+            conditional_permits: Vec::new(),
             error: None,
             audit_required: false,
             depends_on: Default::default(),

@@ -1,7 +1,7 @@
 //! One policy set, with its annotations.
 
-use kgents_engine::deciders::policy::{Source, ToolRule, Verdict};
-use kgents_engine::{LoadError, Policy, PolicySet};
+use kgents_engine::deciders::policy::{Query, Source, Subject, ToolRule, Verdict};
+use kgents_engine::{Error, LoadError, Policy, PolicySet};
 use kgents_ports::{DependsOn, PolicyDecision};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashSet};
@@ -22,6 +22,8 @@ pub(crate) struct LoadedSet {
     audited: HashSet<Arc<str>>,
     /// The policies about tools, by id.
     pub tool_rules: BTreeMap<Arc<str>, ToolRule>,
+    /// False if no policy has a `when` or `unless` clause.
+    may_have_conditions: bool,
     /// Its Kubernetes namespace; empty for the mesh folder.
     pub namespace: String,
     /// The prefix of its policy ids.
@@ -76,6 +78,9 @@ impl LoadedSet {
         let tool_rules = crate::tool_rules::find(decider, sources)?;
         Ok(Self {
             tool_rules: tool_rules.into_iter().map(with_prefix).collect(),
+            may_have_conditions: sources
+                .iter()
+                .any(|source| may_have_condition(&source.text)),
             digest: digest(sources),
             ids: set.ids().iter().map(prefixed).collect(),
             audited: audited.iter().map(prefixed).collect(),
@@ -117,6 +122,7 @@ impl LoadedSet {
             }
         });
         PolicyDecision {
+            conditional_permits: Vec::new(),
             denies_origin: false,
             error: verdict.errors.first().map(|error| error.as_str().into()),
             depends_on: depends_on.max().unwrap_or_default(),
@@ -135,6 +141,45 @@ impl LoadedSet {
                 .collect(),
         }
     }
+
+    /// Adds the permits with a condition to each decision for which no permit has matched.
+    pub fn add_conditional_permits(
+        &self,
+        subject: &Subject,
+        queries: &[Query],
+        decisions: &mut [PolicyDecision],
+    ) -> Result<(), Error> {
+        if !self.may_have_conditions {
+            return Ok(());
+        }
+        // A `forbid` with `@approval` denies nothing by itself.
+        let lacks_permit = |decision: &PolicyDecision| {
+            !decision.allowed
+                && (&*decision.policy == "default-deny" || decision.approval.is_some())
+        };
+        let pairs = queries.iter().zip(decisions);
+        let (denied, decisions): (Vec<Query>, Vec<_>) = pairs
+            .filter(|(_, decision)| lacks_permit(decision))
+            .map(|(query, decision)| (query.clone(), decision))
+            .unzip();
+        if denied.is_empty() {
+            return Ok(());
+        }
+        let found = self.set.conditional_permits(subject, &denied)?;
+        for (decision, permits) in decisions.into_iter().zip(found) {
+            let ids = permits
+                .iter()
+                .filter_map(|index| self.ids.get(*index as usize));
+            decision.conditional_permits = ids.cloned().collect();
+        }
+        Ok(())
+    }
+}
+
+fn may_have_condition(text: &str) -> bool {
+    let lines = text.split(['\n', '\r']);
+    let mut code = lines.filter(|line| !line.trim_start().starts_with("//"));
+    code.any(|line| line.contains("when") || line.contains("unless"))
 }
 
 /// Hashes the policy files with their names, from which policy ids are derived.

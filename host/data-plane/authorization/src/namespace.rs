@@ -166,8 +166,12 @@ fn combine(first: &PolicyDecision, second: &PolicyDecision) -> PolicyDecision {
         .or(find(&|decision| decision.approval.is_some()))
         .or(permit);
     let checked = first.checked.iter().chain(&*second.checked);
+    let lacks_permit = forbid.is_none() && permit.is_none();
+    let conditional = both.into_iter().filter(|_| lacks_permit);
+    let conditional = conditional.flat_map(|decision| &decision.conditional_permits);
     PolicyDecision {
         allowed: forbid.is_none() && permit.is_some(),
+        conditional_permits: conditional.cloned().collect(),
         checked: checked.cloned().collect(),
         ..crate::tool_rules::merged(deciding.unwrap_or(first), both)
     }
@@ -176,6 +180,17 @@ fn combine(first: &PolicyDecision, second: &PolicyDecision) -> PolicyDecision {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_denial_has_the_conditional_permits_of_both_sets() {
+        let denial = |permit: &str| PolicyDecision {
+            conditional_permits: vec![permit.into()],
+            ..PolicyDecision::none()
+        };
+        let combined = combine(&denial("office-hours"), &denial("finance/own-folder"));
+        let expected = ["office-hours", "finance/own-folder"].map(Arc::<str>::from);
+        assert_eq!(combined.conditional_permits, expected);
+    }
 
     #[test]
     fn a_forbid_or_an_error_in_either_set_wins() {

@@ -264,7 +264,10 @@ pub struct PolicyDecision {
     pub policy: Arc<str>,
     /// All policies considered.
     pub checked: Arc<[Arc<str>]>,
-    /// Whether any of them has `@audit`, which requires a durable intent before the call.
+    /// For `default-deny`: the permits that give such access only under a condition, which a grant
+    /// would lift.
+    pub conditional_permits: Vec<Arc<str>>,
+    /// Whether any of `checked` has `@audit`, which requires a durable intent before the call.
     pub audit_required: bool,
     /// The decision with the `@shadow` policies enforced, if that differs.
     pub shadow: Option<Arc<kgents_audit::Shadow>>,
@@ -288,6 +291,7 @@ impl PolicyDecision {
             allowed: false,
             policy: "default-deny".into(),
             checked: Arc::new([]),
+            conditional_permits: Vec::new(),
             audit_required: false,
             shadow: None,
             depends_on: DependsOn::Agent,
@@ -296,6 +300,18 @@ impl PolicyDecision {
             denies_origin: false,
             error: None,
         }
+    }
+
+    /// The hint of a denial that has [`Self::conditional_permits`], in place of one that advises a grant.
+    pub fn condition_hint(&self) -> Option<String> {
+        let (first, others) = self.conditional_permits.split_first()?;
+        let more = match others.len() {
+            0 => String::new(),
+            count => format!(" (and {count} more)"),
+        };
+        Some(format!(
+            "the policy `{first}`{more} gives access only under a condition, and does not cover this call"
+        ))
     }
 
     /// Whether a `forbid` matched.

@@ -141,7 +141,7 @@ pub enum FailureKind {
     /// No policy permits the request, or a policy or a reflex forbids it. If a policy ends an open
     /// stream, `metadata.policy` names that policy.
     ///
-    /// Run `kgents why EVENT` to see the rule. `kgents access grant` gives access.
+    /// Run `kgents why EVENT` to see the rule, or the grant that is missing.
     Denied,
     /// No agent has this name, or policies hide the agent from the caller.
     ///

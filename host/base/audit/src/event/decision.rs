@@ -74,6 +74,9 @@ pub struct Cause {
     /// Whether the policies denied the original caller, on whose behalf the call was made.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub denies_origin: bool,
+    /// The first permits that give the denied caller such access only under a condition.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditional_permits: Vec<String>,
 }
 
 /// A decision that was not enforced.

@@ -10,11 +10,12 @@ import { badge, card, facts, field, link, notice, shortName, submitted } from ".
 const ACTIONS = ["invoke", "list", "route", "ask", "infer", "register", "remove", "observe", "audit", "explain", "propose", "approve", "balance", "act-alone", "stop-request"];
 
 /** @param {Json} answer */
-function reason({ allowed, approval, policy, checked, refusal, action }) {
+function reason({ allowed, approval, policy, checked, refusal, action, conditional_permits: permits }) {
   if (allowed) return approval === undefined ? `The policy \`${policy}\` permits it.` : `The policy \`${policy}\` holds it for approval: ${approval}`;
   if (policy === "invalid-call") return `The call is invalid: ${refusal}`;
   if (policy === "policy-error") return "A policy failed to evaluate, which denies the request. The mesh's log has the error.";
   if (policy !== "default-deny") return `The policy \`${policy}\` forbids it.`;
+  if (permits) return `The policy \`${permits.join("` or `")}\` gives access only under a condition, and does not cover this request. A further permit would lift that condition.`;
   return `No policy permits \`${action}\`${checked.length > 0 ? ": the conditions of those checked are false" : ""}. Add one that does.`;
 }
 

@@ -29,7 +29,11 @@ pub struct Explanation {
     pub policy: String,
     /// Every policy whose scope matched.
     pub checked: Vec<String>,
-    /// Whether one of them has `@audit`.
+    /// For `default-deny`: the permits that give such access only under a condition, which a grant
+    /// would lift.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditional_permits: Vec<String>,
+    /// Whether one of `checked` has `@audit`.
     pub audit_required: bool,
     /// The decision with the `@shadow` policies in force, if it differs.
     pub shadow: Option<kgents_audit::Shadow>,
@@ -62,6 +66,8 @@ impl Explanation {
         self.denies_origin = decision.denies_origin;
         self.policy = decision.policy.to_string();
         self.checked = decision.checked.iter().map(ToString::to_string).collect();
+        let permits = decision.conditional_permits.iter();
+        self.conditional_permits = permits.map(ToString::to_string).collect();
         self.audit_required = decision.audit_required;
         self.shadow = decision.shadow.as_deref().cloned();
     }
@@ -88,6 +94,10 @@ impl std::fmt::Display for Explanation {
             // A `forbid` can have `@approval` too.
             (true, _) if self.approval.is_some() => format!("`{policy}` requires approval"),
             (true, _) => format!("`{policy}` permits it"),
+            (false, "default-deny") if !self.conditional_permits.is_empty() => format!(
+                "`{}` gives access only under a condition, and does not cover this request",
+                self.conditional_permits.join("` or `")
+            ),
             (false, "default-deny") if self.checked.is_empty() => {
                 "no policy's scope matches".to_owned()
             }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::short;
 
-/// The most groups, reflexes, and actions of each reflex, that a record passes on.
+/// The most groups, permits, reflexes, and actions of each reflex, that a record passes on.
 const MATCHES_MAX: usize = 8;
 
 /// The facts of a record that explain its outcome. Earlier releases send none.
@@ -47,12 +47,6 @@ impl Facts {
     pub(super) fn of(event: &AgentAuditEvent, cluster: &str) -> Self {
         let spec = &event.spec;
         let cut = |text: &Option<String>| text.as_deref().map(short);
-        let cause = spec.decision.cause.as_deref().map(|cause| Cause {
-            code: cut(&cause.code),
-            account: cut(&cause.account),
-            action: cut(&cause.action),
-            ..*cause
-        });
         let names = |names: &[String]| {
             names
                 .iter()
@@ -60,6 +54,13 @@ impl Facts {
                 .map(|name| short(name))
                 .collect()
         };
+        let cause = spec.decision.cause.as_deref().map(|cause| Cause {
+            code: cut(&cause.code),
+            account: cut(&cause.account),
+            action: cut(&cause.action),
+            conditional_permits: names(&cause.conditional_permits),
+            ..*cause
+        });
         let reflexes = spec.processing.reflexes.iter().take(MATCHES_MAX);
         let reflexes = reflexes.map(|found| ReflexMatch {
             name: short(&found.name),

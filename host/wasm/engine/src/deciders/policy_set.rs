@@ -29,6 +29,7 @@ world!("policy": authorization; built_in_only: tooling, linting, splitting);
 /// could not share.
 const SLICING: &str = "slicing";
 const ARGUMENTS: &str = "arguments";
+const CONDITIONS: &str = "conditions";
 
 /// A policy set failed to load. The active set is unaffected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -270,6 +271,18 @@ impl PolicySet {
         let replacement = self.set.replacement.load();
         let pool = replacement.as_deref().unwrap_or(&self.set.built_in);
         pool.evaluate(subject, queries)
+    }
+
+    /// Returns, for each query that no policy permits, the permits whose conditions a grant for it would
+    /// lift, as indices into [`Self::ids`].
+    pub fn conditional_permits(
+        &self,
+        subject: &Subject,
+        queries: &[Query],
+    ) -> Result<Vec<Vec<u32>>, Error> {
+        let pool = &self.set.built_in;
+        let permits = pool.call_unbound((CONDITIONS, "permits"), subject, queries);
+        pool.one_per_query(permits, queries)
     }
 
     /// Returns, for each query, the paths of the arguments that can change its verdict.

@@ -12,6 +12,8 @@ use serde_json::Value;
 
 /// A failure may come from a sidecar or another cluster.
 const NAME_CHARS_MAX: usize = 256;
+/// The most permits with a condition that an event names.
+const PERMITS_MAX: usize = 8;
 /// Where a tool's error or a failed task has its first text.
 const TEXT_POINTERS: [&str; 4] = [
     "/result/content/0/text",
@@ -38,7 +40,11 @@ impl Interaction {
         let provider = failure.provider_error.as_ref();
         let status = failure.find_fact(AGENT_STATUS);
         let status = status.and_then(|status| status.parse().ok());
+        let permits = denial
+            .iter()
+            .flat_map(|decision| &decision.conditional_permits);
         let cause = Cause {
+            conditional_permits: permits.take(PERMITS_MAX).map(ToString::to_string).collect(),
             code: failure.cause().map(|cause| cause.code().to_owned()),
             status: status.or(provider.map(|error| error.status)),
             account: name(ACCOUNT),

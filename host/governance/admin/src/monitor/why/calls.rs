@@ -25,7 +25,10 @@ const SUCCESSES_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 200;
 const SENTENCE_BYTES_MAX: usize = 1000;
 const GROUPS_MAX: usize = 10;
+const PERMITS_MAX: usize = 8;
 const DETAIL_LINES_MAX: usize = 20;
+/// Precedes the permits with a condition in a call's `policy`, as `wit/agents` specifies.
+pub(super) const CONDITIONAL: &str = "conditional:";
 /// The denials that a caller is told about. Any other is reported as a thing that does not exist.
 const OPEN_DENIALS: [Reason; 4] = [
     Reason::Failure(FailureKind::Denied),
@@ -314,7 +317,7 @@ fn convert(node: &Node, nearest: &Part, deciding: &Part, cluster: &str) -> Call 
         reason: optional(&deciding.reason),
         cause: name(cause_of(deciding, facts, first).unwrap_or_default()),
         status: facts.cause.status,
-        policy: name(deciding.policy.as_ref().unwrap_or(&facts.policy)),
+        policy: policy_of(deciding, facts),
         denied_action: optional(&facts.cause.action),
         account: optional(&facts.cause.account),
         approval: optional(&facts.approval),
@@ -328,6 +331,17 @@ fn convert(node: &Node, nearest: &Part, deciding: &Part, cluster: &str) -> Call 
         hint: sentence(&hint),
         detail: last_lines(&detail),
     }
+}
+
+/// The deciding policy, or in place of `default-deny` the permits that have a condition.
+fn policy_of(deciding: &Part, facts: &Facts) -> String {
+    let policy = deciding.policy.as_ref().unwrap_or(&facts.policy);
+    let permits = &facts.cause.conditional_permits;
+    if permits.is_empty() || policy != "default-deny" {
+        return name(policy);
+    }
+    let permits = permits.iter().take(PERMITS_MAX).map(|permit| name(permit));
+    format!("{CONDITIONAL}{}", permits.collect::<Vec<_>>().join("\n"))
 }
 
 /// The code of the cause. A sidecar's own record of a refusal has none: the process before it adds that.

@@ -96,6 +96,11 @@ fn convert(call: &Call, cost: f64) -> WaterfallCall {
     let present = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     // A call that ended before its authorization has the policy `default-deny`.
     let has_decided = call.ending == Ending::Denied || call.policy != "default-deny";
+    let policy = if call.policy.starts_with(super::calls::CONDITIONAL) {
+        "default-deny"
+    } else {
+        &call.policy
+    };
     let routing = call.routing.as_ref();
     let routing = routing
         .filter(|routing| routing.method != RoutingMethod::Exact.as_str() && call.target != "mesh");
@@ -124,7 +129,7 @@ fn convert(call: &Call, cost: f64) -> WaterfallCall {
         duration_ms: call.duration_ms,
         tokens: call.tokens,
         cost,
-        policy: present(&call.policy).filter(|_| has_decided),
+        policy: present(policy).filter(|_| has_decided),
         routed_by: routing.map(|routing| match routing.rule.as_str() {
             "" => routing.method.clone(),
             rule => format!("{} {rule}", routing.method),

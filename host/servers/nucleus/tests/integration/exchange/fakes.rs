@@ -99,6 +99,7 @@ impl Policy for FakePolicy {
             let policy: Arc<str> = if allowed { "all" } else { "forbidden" }.into();
             PolicyDecision {
                 denies_origin: false,
+                conditional_permits: Vec::new(),
                 error: None,
                 audit_required: false,
                 depends_on: Default::default(),

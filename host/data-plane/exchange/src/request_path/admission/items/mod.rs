@@ -8,7 +8,7 @@ pub(crate) mod lists;
 mod message;
 mod params;
 
-use super::policy::{Authorizer, denied, denied_caller};
+use super::policy::{ASK_WHY, Authorizer, denied, denied_caller};
 use crate::request_path::operation_facts::message_of;
 use crate::request_path::{AuditContext, Refusal};
 use crate::tools::arguments::misspelt_field;
@@ -17,7 +17,9 @@ use kgents_directory::Agent;
 use kgents_mcp::Object;
 use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
 use kgents_ports::principal::Principal;
-use kgents_ports::{Action, Annotations, Catalog, DependsOn, Item, PolicyRequest, Upstream, bug};
+use kgents_ports::{
+    Action, Annotations, Catalog, DependsOn, Item, PolicyDecision, PolicyRequest, Upstream, bug,
+};
 use kgents_types::spelling::similar;
 use kgents_types::{Call, Failure, FailureKind, McpCall, Operation, Payload};
 use params::{
@@ -337,8 +339,10 @@ impl Items<'_> {
             failure = failure.hint(
                 "policies can judge only absolute paths; if a path is relative, give it in full",
             );
+        } else if let Some(hint) = decision.and_then(PolicyDecision::condition_hint) {
+            failure = failure.hint(hint);
         } else if decision.is_some_and(|decision| !decision.is_forbidden()) {
-            failure = failure.hint("no policy permits it; an operator can run kgents access grant");
+            failure = failure.hint(ASK_WHY);
         }
         Err(failure.fact(fact, name))
     }
@@ -386,7 +390,6 @@ pub(crate) fn is_governed(context: &AuditContext, server: &Agent) -> bool {
 mod tests {
     use super::*;
     use crate::request_path::admission::fakes::*;
-    use kgents_ports::PolicyDecision;
     use serde_json::json;
 
     /// Checks a call of `tool` at a server whose policies read the tool.
