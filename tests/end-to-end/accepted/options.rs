@@ -95,12 +95,7 @@ fn options_that_are_ignored_by_design_say_so() {
     if mesh.database().is_none() {
         assert!(mesh.log().contains("--adopt-folder has no effect"));
     }
-    let mut command = mesh.command();
-    command
-        .env("KGENTS_TOKEN", "x")
-        .args(["-v", "agents", "list"]);
-    let stderr = String::from_utf8(command.output().unwrap().stderr).unwrap();
-    assert!(stderr.contains("runs as the local operator"), "{stderr}");
+    let stderr = mesh.cli(&["-v", "agents", "list"]).stderr;
     assert!(stderr.contains("using the local data folder"), "{stderr}");
 }
 

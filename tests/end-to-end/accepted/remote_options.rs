@@ -205,6 +205,63 @@ fn every_command_honours_or_refuses_context() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn no_command_with_a_token_acts_as_the_operator() {
+    /// These start servers of their own, or call no mesh.
+    const SKIPPED: [&str; 9] = [
+        "app",
+        "controller",
+        "demo",
+        "encoder",
+        "inject",
+        "login",
+        "reflex run",
+        "sidecar ",
+        "up ",
+    ];
+    /// These only read or write the user's own files, or print the token again.
+    const HARMLESS: [&str; 12] = [
+        "card show empty.json",
+        "completions",
+        "init",
+        "logout",
+        "mcp serve",
+        "policy check",
+        "reflex new",
+        "router eval --data questions.jsonl --train",
+        "router fit --train",
+        "router lint --cards",
+        "schema",
+        "ui",
+    ];
+    let mock = Scripted::start(|_, reply| reply.head(404, &[]));
+    let mut mesh = folders(&mock.url);
+    mesh.up();
+    let is_among = |line: &str, starts: &[&str]| starts.iter().any(|start| line.starts_with(start));
+    for line in lines("")
+        .into_iter()
+        .filter(|line| !is_among(line, &SKIPPED))
+    {
+        let line = line.replace("MOCK", mock.url.trim_start_matches("http://"));
+        let mut command = mesh.command();
+        command.env("KGENTS_DATA", mesh.data());
+        command.env("KGENTS_TOKEN", "kgk_revoked");
+        let output = run(command.args(line.split_whitespace()));
+        assert!(
+            output.code != 0 || is_among(&line, &HARMLESS),
+            "`{line}`: {output:?}"
+        );
+    }
+    for event in mesh.trail() {
+        assert_ne!(
+            event["spec"]["agent"]["name"],
+            kgents_tests::mesh::OPERATOR,
+            "{event}"
+        );
+    }
+}
+
+#[test]
 fn the_variables_of_a_remote_mesh_break_no_local_command() {
     let mesh = Mesh::folders(Setup::default());
     let with_variables = |line: &str| {

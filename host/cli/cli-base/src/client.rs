@@ -71,6 +71,15 @@ pub enum ConnectError {
         /// The cause.
         why: String,
     },
+    /// The token of this option or variable is empty.
+    #[error("the token of {0} is empty")]
+    EmptyToken(&'static str),
+    /// The token of this option or variable cannot be sent in a header.
+    #[error("the token of {0} has a space, or a character that no token has")]
+    MalformedToken(&'static str),
+    /// The mesh serves only gateways, and does not know their URL.
+    #[error("the local mesh serves only gateways, so a token must go to one of them")]
+    NoGateway,
     /// run.json cannot be read.
     #[error("cannot read `{}`: {why}", path.display())]
     RunFile {
@@ -147,6 +156,25 @@ pub fn issue_token(
     authority.issue(&grant, now_ms).map_err(ConnectError::Token)
 }
 
+/// Returns the run.json of the mesh that runs on `data_dir`.
+pub(crate) fn running(data_dir: &Path) -> Result<Run, ConnectError> {
+    match run::find(data_dir) {
+        Found::Running(run) => Ok(run),
+        Found::Stopped if run::is_locked(data_dir) => {
+            Err(ConnectError::Starting(data_dir.to_owned()))
+        }
+        Found::Stopped => Err(ConnectError::NotRunning(data_dir.to_owned())),
+        Found::Stale(run) => Err(ConnectError::Gone {
+            data_dir: data_dir.to_owned(),
+            pid: run.pid,
+        }),
+        Found::Unreadable(why) => Err(ConnectError::RunFile {
+            path: data_dir.join(RUN_FILE),
+            why,
+        }),
+    }
+}
+
 impl Mesh {
     /// Connects to the mesh that runs on `data_dir`, as the caller with this name in policies.
     ///
@@ -158,25 +186,7 @@ impl Mesh {
         name: &str,
         now_ms: u64,
     ) -> Result<Self, ConnectError> {
-        let run = match run::find(data_dir) {
-            Found::Running(run) => run,
-            Found::Stopped if run::is_locked(data_dir) => {
-                return Err(ConnectError::Starting(data_dir.to_owned()));
-            }
-            Found::Stopped => return Err(ConnectError::NotRunning(data_dir.to_owned())),
-            Found::Stale(run) => {
-                return Err(ConnectError::Gone {
-                    data_dir: data_dir.to_owned(),
-                    pid: run.pid,
-                });
-            }
-            Found::Unreadable(why) => {
-                return Err(ConnectError::RunFile {
-                    path: data_dir.join(RUN_FILE),
-                    why,
-                });
-            }
-        };
+        let run = running(data_dir)?;
         let authority = authority(data_dir, &run.trust_domain)?;
         let issue = |kind, name| issue_token(&authority, kind, name, TOKEN_TTL, now_ms);
         let gateway = run
@@ -253,7 +263,7 @@ impl Mesh {
         if let Some(option) = self.selected_by {
             return Err(
                 failure(format!("{need}, which {option} does not reach")).hint(format!(
-                    "run the command where the mesh runs, or {alternative}"
+                    "run the command where the mesh runs, as its operator, or {alternative}"
                 )),
             );
         }
@@ -269,10 +279,13 @@ impl Mesh {
     /// When the listener is unreachable or returns an error status.
     pub async fn admin(&self, path: &str) -> Result<String, Error> {
         if self.run.admin.is_empty() {
+            let option = self.selected_by.unwrap_or("--server");
             return Err(Error::Unreachable {
                 url: self.run.listen.clone(),
-                source: "this command needs the admin listener, which --server does not reach"
-                    .into(),
+                source: format!(
+                    "this command needs the admin listener, which {option} does not reach"
+                )
+                .into(),
             });
         }
         Client::new(&self.run.admin)?.text(path).await
@@ -366,6 +379,16 @@ impl From<ConnectError> for Failure {
                     .hint(last_start_error(&data_dir).unwrap_or(hint))
             }
             ConnectError::TokenFile { .. } => Self::new(Exit::Usage, "TOKEN", message),
+            ConnectError::EmptyToken(_) | ConnectError::MalformedToken(_) => Self::new(
+                Exit::Usage,
+                "TOKEN",
+                message,
+            )
+            .hint(
+                "give a token or an API key; to use none, unset KGENTS_TOKEN and omit --token-file",
+            ),
+            ConnectError::NoGateway => Self::new(Exit::Usage, "USAGE", message)
+                .hint("pass the gateway's URL with --server"),
             ConnectError::RunFile { .. } => {
                 Self::new(Exit::Unavailable, "RUN_FILE", message).hint(CHECK)
             }

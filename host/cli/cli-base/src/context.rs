@@ -19,7 +19,7 @@ pub struct Context {
     pub data_dir: PathBuf,
     /// The process's environment variables and working directory.
     pub environment: Environment,
-    /// The mesh to use instead of the local one.
+    /// The mesh to use only through its API, instead of the local one as its operator.
     pub remote: Option<Remote>,
 }
 
@@ -33,6 +33,12 @@ impl Context {
             .into_iter()
             .chain(last.filter(|_| self.remote.is_none()));
         folders.find(|dir| mesh_file(dir).is_some())
+    }
+
+    /// Whether the command was given a token. It must then not use the data folder's keys or state.
+    pub fn has_token(&self) -> bool {
+        let target = self.remote.as_ref().map(|remote| &remote.target);
+        target.is_some_and(|target| target.given_token().is_some())
     }
 
     /// Connects to the remote mesh, or to the local one as the local operator.

@@ -10,6 +10,7 @@ pub mod client;
 pub mod clock;
 mod context;
 pub mod exit;
+pub mod given_token;
 pub mod input;
 pub mod output;
 pub mod remote;

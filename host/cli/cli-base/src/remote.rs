@@ -1,5 +1,5 @@
-//! Connects commands to a mesh that is not the local one: by URL and token, or through the
-//! Kubernetes API server with the user's kubeconfig.
+//! Connects commands to a mesh without its keys: by URL and token, by a token alone for the local
+//! mesh, or through the Kubernetes API server with the user's kubeconfig.
 
 use std::path::{Path, PathBuf};
 
@@ -8,8 +8,9 @@ use kgents_client::Client;
 use kgents_client::sync::{LOGIN_PATH, Login, LoginRequest};
 use kgents_kubernetes_api::{ADMIN_PORT, Error, MESH_PORT, forward, login};
 
-use crate::client::{ConnectError, Mesh};
+use crate::client::{ConnectError, Mesh, running};
 use crate::exit::{Exit, Failure};
+use crate::given_token::{GivenToken, TOKEN_VARIABLE};
 use crate::saved_login::{self, SavedLogin};
 use kgents_config::run::Run;
 
@@ -31,12 +32,21 @@ pub struct RemoteArgs {
     /// Use the mesh or gateway at this URL [env: KGENTS_SERVER]
     #[arg(long, value_name = "URL", help_heading = HEADING)]
     pub server: Option<String>,
-    /// A file with the token for --server; KGENTS_TOKEN may hold the token instead
+    /// Act with the token in this file, also on the local mesh; KGENTS_TOKEN may hold the token instead
     #[arg(long, value_name = "FILE", conflicts_with = "context", help_heading = HEADING)]
     pub token_file: Option<PathBuf>,
 }
 
 impl RemoteArgs {
+    /// The token of `--token-file`, or else of the environment.
+    pub fn token(&self, variable: impl Fn(&str) -> Option<String>) -> Option<GivenToken> {
+        // The path may go into the settings of a client that starts in another folder.
+        let absolute = |file: &Path| std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+        let file = self.token_file.as_deref().map(absolute);
+        file.map(GivenToken::File)
+            .or_else(|| variable(TOKEN_VARIABLE).map(GivenToken::Variable))
+    }
+
     /// The names of the options that are given.
     pub fn given(&self) -> impl Iterator<Item = &'static str> {
         let options = [
@@ -58,10 +68,15 @@ pub enum Target {
     Server {
         /// Without a trailing slash.
         url: String,
-        /// Read for each request, since Kubernetes rotates projected tokens.
-        token_file: Option<PathBuf>,
-        /// The token, if there is no file.
-        token: Option<String>,
+        /// Without one, the caller is anonymous.
+        token: Option<GivenToken>,
+    },
+    /// The local mesh, as the holder of a token. The command has no more rights than that token.
+    Local {
+        /// The folder that has the mesh's address.
+        data_dir: PathBuf,
+        /// The token.
+        token: GivenToken,
     },
     /// The mesh of `kgents login`.
     LoggedIn {
@@ -90,14 +105,16 @@ pub struct Remote {
 }
 
 impl Target {
-    /// Returns the selected target, or `None` for the local mesh. Flags override variables.
+    /// Returns the selected target, or `None` for the local operator. Flags override variables.
     ///
     /// # Errors
     /// When the arguments conflict.
     pub fn of(
         args: &RemoteArgs,
         variable: impl Fn(&str) -> Option<String>,
+        data_dir: &Path,
     ) -> Result<Option<Self>, Failure> {
+        let token = args.token(&variable);
         let usage = |message: &str| Err(Failure::new(Exit::Usage, "USAGE", message));
         let chosen = match (&args.context, &args.server) {
             (None, None) => (variable("KGENTS_CONTEXT"), variable("KGENTS_SERVER")),
@@ -105,7 +122,12 @@ impl Target {
         };
         match chosen {
             (Some(_), Some(_)) => usage("KGENTS_CONTEXT and KGENTS_SERVER are both set; unset one"),
-            (_, None) if args.token_file.is_some() => usage("--token-file needs --server"),
+            (Some(_), None) if token.is_some() => {
+                let message =
+                    "a Kubernetes context logs in with the kubeconfig, and cannot use a token";
+                Err(Failure::new(Exit::Usage, "USAGE", message)
+                    .hint("pass the mesh's URL with --server, or unset KGENTS_TOKEN and omit --token-file"))
+            }
             (Some(context), None) => {
                 let namespace = args
                     .namespace
@@ -120,25 +142,38 @@ impl Target {
             }
             (None, Some(url)) => Ok(Some(Self::Server {
                 url: url.trim_end_matches('/').to_owned(),
-                token_file: args.token_file.clone(),
-                token: variable("KGENTS_TOKEN"),
+                token,
             })),
-            (None, None) => Ok(None),
+            (None, None) => Ok(token.map(|token| Self::Local {
+                data_dir: data_dir.to_owned(),
+                token,
+            })),
         }
     }
 
-    /// Applies the saved login if no mesh is `selected`, or its own mesh is, without a token.
+    /// The token that the user gave.
+    pub const fn given_token(&self) -> Option<&GivenToken> {
+        match self {
+            Self::Server { token, .. } => token.as_ref(),
+            Self::Local { token, .. } => Some(token),
+            Self::LoggedIn { .. } | Self::Cluster { .. } => None,
+        }
+    }
+
+    /// Applies the saved login if no mesh is `selected`, or its own mesh is, without a token. A token
+    /// alone replaces the login's user, and keeps its mesh.
     ///
     /// # Errors
     /// When the login cannot be read.
     pub fn or_logged_in(selected: Option<Self>, data_dir: &Path) -> Result<Option<Self>, Failure> {
         let wanted = match &selected {
             None if saved_login::is_default(data_dir) => None,
-            Some(Self::Server {
-                url,
-                token_file: None,
-                token: None,
-            }) => Some(url),
+            Some(Self::Server { url, token: None }) => Some(url),
+            Some(Self::Local { token, .. }) if saved_login::is_default(data_dir) => {
+                let token = Some(token.clone());
+                let url = SavedLogin::read(data_dir)?.map(|login| login.server);
+                return Ok(url.map(|url| Self::Server { url, token }).or(selected));
+            }
             _ => return Ok(selected),
         };
         let url = SavedLogin::read(data_dir)?.map(|login| login.server);
@@ -156,6 +191,7 @@ impl Target {
             Self::Server { url, .. } | Self::LoggedIn { url, .. } => {
                 (url.clone(), String::new(), None)
             }
+            Self::Local { .. } => (String::new(), String::new(), None),
             Self::Cluster { context, namespace } => {
                 let client = kgents_kubernetes_api::connect(Some(context)).await?;
                 let (listen, admin) = tokio::try_join!(
@@ -180,7 +216,7 @@ impl Target {
     /// Returns the flags that select this mesh. They omit a token from `KGENTS_TOKEN`.
     pub fn arguments(&self) -> Vec<String> {
         let pair = |flag: &str, value: &str| [flag.to_owned(), value.to_owned()];
-        match self {
+        let mut arguments = match self {
             Self::LoggedIn { url, data_dir } => [
                 pair("--server", url),
                 pair("--data", &data_dir.to_string_lossy()),
@@ -189,14 +225,13 @@ impl Target {
             Self::Cluster { context, namespace } => {
                 [pair("--context", context), pair("--namespace", namespace)].concat()
             }
-            Self::Server {
-                url, token_file, ..
-            } => {
-                let file = token_file.iter();
-                let file = file.flat_map(|file| pair("--token-file", &file.to_string_lossy()));
-                pair("--server", url).into_iter().chain(file).collect()
-            }
+            Self::Server { url, .. } => pair("--server", url).to_vec(),
+            Self::Local { data_dir, .. } => pair("--data", &data_dir.to_string_lossy()).to_vec(),
+        };
+        if let Some(GivenToken::File(file)) = self.given_token() {
+            arguments.extend(pair("--token-file", &file.to_string_lossy()));
         }
+        arguments
     }
 }
 
@@ -204,21 +239,12 @@ impl Remote {
     /// Returns the bearer token for the mesh.
     ///
     /// # Errors
-    /// When the token file cannot be read, or the saved login has ended.
+    /// When the given token is unusable, or the saved login has ended.
     pub fn token(&self) -> Result<Option<String>, ConnectError> {
         let login = self.login.as_ref();
         let token = match &self.target {
-            Target::Server {
-                token_file: Some(path),
-                ..
-            } => {
-                let read = kgents_upstream::dial::secret_file(path);
-                Some(read.map_err(|error| ConnectError::TokenFile {
-                    path: path.clone(),
-                    why: error.to_string(),
-                })?)
-            }
-            Target::Server { token, .. } => token.clone(),
+            Target::Server { token, .. } => token.as_ref().map(GivenToken::read).transpose()?,
+            Target::Local { token, .. } => Some(token.read()?),
             Target::LoggedIn { url, data_dir } => {
                 Some(SavedLogin::token(data_dir, url).map_err(ConnectError::Login)?)
             }
@@ -230,12 +256,23 @@ impl Remote {
     /// Creates a client for the mesh.
     ///
     /// # Errors
-    /// When the token file cannot be read.
+    /// When the token is unusable, or the local mesh does not run.
     pub fn mesh(&self) -> Result<Mesh, ConnectError> {
+        let token = self.token()?;
+        let listen = match &self.target {
+            // Read each time, since a restarted mesh may have another port.
+            Target::Local { data_dir, .. } => {
+                let run = running(data_dir)?;
+                run.url_for_callers()
+                    .ok_or(ConnectError::NoGateway)?
+                    .to_owned()
+            }
+            _ => self.listen.clone(),
+        };
         let login = self.login.as_ref();
         let gateway = login.and_then(|login| login.gateway.clone());
         let run = Run {
-            listen: self.listen.clone(),
+            listen,
             admin: self.admin.clone(),
             pid: 0,
             mesh_dir: None,
@@ -248,9 +285,10 @@ impl Remote {
             gateway: None,
             nucleus: None,
         };
-        let mut mesh = Mesh::new(run, self.token()?, gateway)?;
+        let mut mesh = Mesh::new(run, token, gateway)?;
         mesh.selected_by = Some(match self.target {
             Target::Server { .. } => "--server",
+            Target::Local { .. } => "a token",
             Target::LoggedIn { .. } => "a login",
             Target::Cluster { .. } => "--context",
         });
@@ -285,7 +323,10 @@ mod tests {
     #[test]
     fn a_flag_overrides_the_environment() {
         let variable = |name: &str| (name == "KGENTS_SERVER").then(|| "http://a/".to_owned());
-        let selected = |args| Target::of(&args, variable).map(|target| target.unwrap().arguments());
+        let selected = |args| {
+            Target::of(&args, variable, Path::new("/data"))
+                .map(|target| target.unwrap().arguments())
+        };
         assert_eq!(
             selected(RemoteArgs::default()).unwrap(),
             ["--server", "http://a"]
@@ -303,5 +344,16 @@ mod tests {
             ..RemoteArgs::default()
         };
         assert_eq!(selected(stray).unwrap_err().exit, Exit::Usage);
+    }
+
+    #[test]
+    fn a_token_is_never_dropped_for_a_kubeconfig() {
+        let variable = |name: &str| (name == TOKEN_VARIABLE).then(String::new);
+        let cluster = RemoteArgs {
+            context: Some("prod".into()),
+            ..RemoteArgs::default()
+        };
+        let refused = Target::of(&cluster, variable, Path::new("/data")).err();
+        assert_eq!(refused.unwrap().exit, Exit::Usage);
     }
 }

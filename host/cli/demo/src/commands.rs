@@ -28,7 +28,8 @@ pub async fn kgents(folder: &Folder, arguments: &[&str]) -> Result<String, Failu
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command
         .env_remove("KGENTS_CONTEXT")
-        .env_remove("KGENTS_SERVER");
+        .env_remove("KGENTS_SERVER")
+        .env_remove("KGENTS_TOKEN");
     let output = command
         .args(arguments)
         .arg("--data")

@@ -15,6 +15,7 @@ use std::process::ExitCode;
 use clap::CommandFactory as _;
 use clap::error::{ContextKind, ContextValue};
 use kgents_cli_args as cli;
+use kgents_cli_base::given_token::TOKEN_VARIABLE;
 use kgents_cli_base::{client, clock, exit, output, remote};
 use kgents_config::{self as config, templates};
 
@@ -51,7 +52,10 @@ fn main() -> ExitCode {
         environment,
         remote: None,
     };
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let variable = |name: &str| {
+        let value = std::env::var_os(name)?.to_string_lossy().into_owned();
+        (!value.is_empty() || name == TOKEN_VARIABLE).then_some(value)
+    };
     let selection = match commands::target::select(&cli.command, &cli.remote, variable, &context) {
         Ok(selection) => selection,
         Err(failure) => return output.fail(&failure).into(),

@@ -61,12 +61,18 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
                 .await?
         } else {
             let (sources, _copies) = select(Some(&args.trails), context).await?;
-            let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
+            // The holder of a token must not sign with the local mesh's key.
+            let scratch = context.has_token().then(tempfile::tempdir).transpose();
+            let scratch = scratch.map_err(|error| failure(error.into()))?;
+            let data_dir = scratch
+                .as_ref()
+                .map_or(&*context.data_dir, |dir| dir.path());
+            let documents = kgents_cli_base::state::open(data_dir)?.documents();
             let keys = documents.folder("identity");
             let decider = kgents_mesh::deciders::agents().map_err(|error| failure(error.into()))?;
             use_replacement(&decider, context)?;
             let cache = Cache {
-                data_dir: &context.data_dir,
+                data_dir,
                 keys: &keys,
                 verifies_all: args.verify_all,
             };
@@ -75,7 +81,7 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
                 .map_err(failure)?;
             if !report.sign(&keys).map_err(failure)? {
                 context.output.note(
-                    "the report is not signed, since the data folder does not have the trail's key",
+                    "the report is not signed, since this command does not have the trail's key",
                 );
             }
             report

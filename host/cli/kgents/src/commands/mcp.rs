@@ -1,5 +1,6 @@
 //! `kgents mcp serve`: a stdio-to-HTTP proxy for MCP clients that spawn their servers. It
-//! forwards messages to the running mesh as the local operator, and makes no decisions itself.
+//! forwards messages to the running mesh with its token, or else as the local operator, and makes no
+//! decisions itself.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -10,13 +11,14 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
+use kgents_cli_base::given_token::{GivenToken, TOKEN_VARIABLE};
 use kgents_mcp::ask::META;
 use kgents_mcp::legacy::SESSION;
 use kgents_mcp::message::{self, Id, Message};
 use kgents_mcp::reply::one_line;
 use kgents_mcp::{Fault, Object, fault, header_params, modern, version};
 use kgents_types::error_chain;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Stdout};
 use tokio::sync::{Mutex, oneshot};
 
@@ -24,6 +26,7 @@ use super::Context;
 use crate::cli::{McpCommand, McpServeArgs, ToolsMode};
 use crate::client::{Body, ConnectError, Events, MCP_PATH};
 use crate::exit::{Exit, Failure};
+use crate::remote::Target;
 
 /// The delay before reopening a notification stream that ended.
 const RECONNECT_DELAY: Duration = Duration::from_secs(2);
@@ -45,29 +48,47 @@ pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure
     let place = url
         .clone()
         .unwrap_or_else(|| format!("{path} of its gateway"));
-    let program = context.environment.program.clone();
-    let mut args = match &context.remote {
-        Some(remote) => remote.target.arguments(),
-        None => Vec::new(),
+    let config = client_settings(flags, context)?;
+    let bearer = if context.has_token() {
+        "TOKEN"
+    } else {
+        "$(kgents token)"
     };
-    args.extend(["mcp", "serve", "--stdio"].map(str::to_owned));
-    args.extend(flags.iter().copied().map(str::to_owned));
-    if context.remote.is_none() {
-        args.extend(["--data".to_owned(), context.data_dir.display().to_string()]);
-    }
-    let config = json!({ "mcpServers": { "kgents": {
-        "command": program.unwrap_or_else(|| "kgents".into()),
-        "args": args,
-    }}});
+    let rights = if context.remote.is_none() {
+        ", which get the operator's rights unless you set KGENTS_TOKEN"
+    } else {
+        ""
+    };
     let result = json!({ "url": url, "config": config });
     context.output.show(&result, |style| {
         format!(
-            "the mesh serves MCP at {}; authenticate with `Authorization: Bearer $(kgents \
-             token)`\nconfiguration for stdio clients:\n{config:#}",
+            "the mesh serves MCP at {}; authenticate with `Authorization: Bearer {bearer}`\n\
+             configuration for stdio clients{rights}:\n{config:#}",
             style.bold(&place)
         )
     });
     Ok(Exit::Done)
+}
+
+/// The settings with which a client starts the proxy, as the same caller as this command.
+fn client_settings(flags: &[&str], context: &Context) -> Result<Value, ConnectError> {
+    let target = context.remote.as_ref().map(|remote| &remote.target);
+    let mut args = target.map(Target::arguments).unwrap_or_default();
+    args.extend(["mcp", "serve", "--stdio"].map(str::to_owned));
+    args.extend(flags.iter().copied().map(str::to_owned));
+    if target.is_none() {
+        args.extend(["--data".to_owned(), context.data_dir.display().to_string()]);
+    }
+    let program = context.environment.program.clone();
+    let command = program.unwrap_or_else(|| "kgents".into());
+    // A client does not inherit this shell's variables, and would otherwise start without the token.
+    let server = match target.and_then(Target::given_token) {
+        Some(token @ GivenToken::Variable(_)) => {
+            json!({ "command": command, "args": args, "env": { TOKEN_VARIABLE: token.read()? } })
+        }
+        _ => json!({ "command": command, "args": args }),
+    };
+    Ok(json!({ "mcpServers": { "kgents": server } }))
 }
 
 /// Proxies the messages of one client.

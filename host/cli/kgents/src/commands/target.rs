@@ -2,10 +2,14 @@
 //!
 //! Invariant: every command uses `--server` and `--context`, or refuses them. Their variables are
 //! set for a whole shell, so a command that has no use for them does not read them.
+//!
+//! Invariant: a command that is given a token never acts as the local operator. It reaches a mesh only
+//! with that token, or is refused.
 
 use std::path::Path;
 
-use kgents_cli_base::saved_login::SavedLogin;
+use kgents_cli_base::given_token::{GivenToken, TOKEN_VARIABLE};
+use kgents_cli_base::saved_login::{self, SavedLogin};
 
 use super::Context;
 use crate::cli::{
@@ -26,6 +30,8 @@ enum MeshAccess<'a> {
     DataFolder,
     /// It calls no mesh, for this reason.
     Nothing(&'static str),
+    /// `kgents check` with a folder, which it compares with the data folder.
+    CheckFolder,
     /// `kgents check` without a folder.
     Check(&'a CheckArgs),
     /// It reads from a cluster, and does not call the mesh.
@@ -41,7 +47,7 @@ const GIVEN_FILE: MeshAccess<'_> = MeshAccess::Nothing("it reads the file or URL
 
 /// The mesh that the command line and the environment select.
 pub enum Selection {
-    /// The local mesh, if the command needs one.
+    /// The local mesh as its operator, if the command needs one.
     Local,
     /// A mesh to connect to before the command runs.
     Connect(Target),
@@ -101,9 +107,7 @@ fn mesh_access<'a>(command: &'a Command, current_dir: &Path) -> MeshAccess<'a> {
         Command::Card(CardCommand::Verify(args)) => of_card(&args.card, current_dir),
         Command::Reflex(command) => of_reflex(command, current_dir),
         Command::Router(command) => of_router(command),
-        Command::Check(args) if args.mesh_dir.is_some() => {
-            MeshAccess::Nothing("it checks the folder that you gave")
-        }
+        Command::Check(args) if args.mesh_dir.is_some() => MeshAccess::CheckFolder,
         Command::Check(args) => MeshAccess::Check(args),
         Command::Inject(args) if args.config.is_some() => {
             MeshAccess::Nothing("--config takes the place of the cluster")
@@ -183,7 +187,16 @@ pub fn select(
 ) -> Result<Selection, Failure> {
     let data_dir = &context.data_dir;
     let passed = |target: Option<Target>| target.map_or(Selection::Local, Selection::Pass);
-    let except = |unused: &str, name: &str| variable(name).filter(|_| name != unused);
+    let token = flags.token(&variable);
+    // For the commands that send no token.
+    let except = |unused: &str, name: &str| {
+        variable(name).filter(|_| name != unused && name != TOKEN_VARIABLE)
+    };
+    // A data folder without a mesh, as in CI, has nothing to keep from the token's holder.
+    let check_folder = || match &token {
+        Some(token) if !saved_login::is_default(data_dir) => Err(needs_operator(token)),
+        _ => Ok(Selection::Local),
+    };
     // Refuses a mesh that the command would not use. The other options only add to the choice of one.
     let allow_only = |allowed: &[&str], reason: &str| {
         for option in flags.given().filter(|option| !allowed.contains(option)) {
@@ -202,28 +215,38 @@ pub fn select(
     };
     match mesh_access(command, &context.environment.current_dir) {
         MeshAccess::Calls => {
-            let target = Target::or_logged_in(Target::of(flags, &variable)?, data_dir)?;
-            if target.is_none() && variable("KGENTS_TOKEN").is_some() {
-                context.output.note(
-                    "KGENTS_TOKEN needs --server or KGENTS_SERVER; this command runs as the local \
-                     operator",
-                );
-            }
+            let target = Target::or_logged_in(Target::of(flags, &variable, data_dir)?, data_dir)?;
             Ok(target.map_or(Selection::Local, Selection::Connect))
         }
         MeshAccess::DataFolder => {
             // With a variable too: the user would take the local mesh's data for the remote one's.
             let mut names = ["KGENTS_SERVER", "KGENTS_CONTEXT"].into_iter();
             let set = names.find(|name| variable(name).is_some());
-            match flags.given().next().or(set) {
+            let given = flags.given().find(|option| *option != "--token-file");
+            match given.or(set) {
                 Some(option) => Err(refusal(option, "it reads the data folder").hint(format!(
                     "run it without {option} where the mesh runs; in Kubernetes: kubectl -n kgents \
                      exec svc/kgents -- kgents COMMAND"
                 ))),
-                None => Ok(Selection::Local),
+                None => token
+                    .as_ref()
+                    .map_or(Ok(Selection::Local), |token| Err(needs_operator(token))),
             }
         }
-        MeshAccess::Nothing(reason) => allow_only(&[], reason).map(|()| Selection::Local),
+        MeshAccess::Nothing(reason) => {
+            allow_only(&[], reason)?;
+            // Some of them ask a running mesh, as `policy check` does for the names of its tools.
+            let local = Target::of(
+                &RemoteArgs::default(),
+                |name| variable(name).filter(|_| name == TOKEN_VARIABLE),
+                data_dir,
+            )?;
+            Ok(local.map_or(Selection::Local, Selection::Connect))
+        }
+        MeshAccess::CheckFolder => {
+            allow_only(&[], "it checks the folder that you gave")?;
+            check_folder()
+        }
         MeshAccess::Check(args) => {
             let mut flags = flags.clone();
             // `check` also takes these two options after its name.
@@ -239,9 +262,10 @@ pub fn select(
                     ..RemoteArgs::default()
                 };
             }
-            let selected = Target::of(&flags, &variable)?;
-            if selected.is_none() && mesh_file(&context.environment.current_dir).is_some() {
-                return Ok(Selection::Local);
+            let selected = Target::of(&flags, &variable, data_dir)?;
+            let is_local = matches!(selected, None | Some(Target::Local { .. }));
+            if is_local && mesh_file(&context.environment.current_dir).is_some() {
+                return check_folder();
             }
             Target::or_logged_in(selected, data_dir).map(passed)
         }
@@ -252,7 +276,7 @@ pub fn select(
                 token_file: None,
                 ..flags.clone()
             };
-            Target::of(&flags, |name| except("KGENTS_SERVER", name)).map(passed)
+            Target::of(&flags, |name| except("KGENTS_SERVER", name), data_dir).map(passed)
         }
         MeshAccess::Login(Some(url)) => {
             let is_same = |server: &&str| server.trim_end_matches('/') == url.trim_end_matches('/');
@@ -266,7 +290,7 @@ pub fn select(
                 server: flags.server.clone(),
                 ..RemoteArgs::default()
             };
-            Target::of(&flags, |name| except("KGENTS_CONTEXT", name)).map(passed)
+            Target::of(&flags, |name| except("KGENTS_CONTEXT", name), data_dir).map(passed)
         }
         MeshAccess::Logout => {
             allow_only(&["--server"], "it ends the login of `kgents login`")?;
@@ -294,6 +318,16 @@ fn check_logout(flags: &RemoteArgs, data_dir: &Path) -> Result<(), Failure> {
         "there is no saved login for that --server",
     )
     .hint(hint))
+}
+
+/// Refuses a command that would use the data folder, and so have more rights than its token.
+fn needs_operator(token: &GivenToken) -> Failure {
+    let option = token.option();
+    refusal(
+        option,
+        "it works on the data folder, with the operator's rights",
+    )
+    .hint(format!("if you are the operator, run it without {option}"))
 }
 
 fn refusal(option: &str, reason: &str) -> Failure {

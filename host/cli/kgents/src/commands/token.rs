@@ -43,6 +43,13 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
             ..Failure::new(Exit::Usage, "TOKEN", failure.message)
         })?;
     }
+    if context.has_token() {
+        let message = "this command was given a token, and issues no other";
+        return Err(Failure::new(Exit::Usage, "TOKEN", message).hint(
+            "if you are the operator, run it without KGENTS_TOKEN and --token-file; an administrator \
+             can also run `kgents keys create`",
+        ));
+    }
     if let Some(remote) = &context.remote {
         return print_login_token(args, remote, context);
     }
@@ -146,8 +153,8 @@ fn print_login_token(
         return Ok(Exit::Done);
     }
     let Some(login) = remote.login.as_ref().filter(|_| is_own) else {
-        let message = "a remote mesh issues only your own token, and only with --context or a login, \
-             not with --server and a token";
+        let message =
+            "a remote mesh issues only your own token, and only with --context or a login";
         return Err(Failure::new(Exit::Usage, "TOKEN", message)
             .hint("for others: kubectl -n kgents exec svc/kgents -- kgents token --user NAME"));
     };

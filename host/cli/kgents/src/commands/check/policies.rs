@@ -44,7 +44,9 @@ pub async fn in_folder(context: &Context, dir: &Path, files: &[PolicyFile]) -> V
     let config = Config::load(&context.environment, start).ok();
     let known = Known {
         agents: config.as_ref().and_then(|config| {
-            KnownNames::in_folder(config, super::stored_agents::names(&context.data_dir)).agents()
+            let stored =
+                (!context.has_token()).then(|| super::stored_agents::names(&context.data_dir));
+            KnownNames::in_folder(config, stored.flatten()).agents()
         }),
         servers: None,
         models: config.as_ref().map(|Config { mesh, .. }| {
