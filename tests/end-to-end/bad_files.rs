@@ -1,6 +1,8 @@
 //! Invalid cards, policies and config files. Each error is reported with its location, and
 //! the last valid configuration stays active.
 
+mod other_files;
+
 use std::fs;
 
 use kgents_tests::{Agent, Mesh, Setup, until};

@@ -252,8 +252,8 @@ groups:
         annotations:
           summary: "The latest policies did not load{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
-            The latest policies have an error, so the mesh did not load them. It keeps the last valid policies, if it
-            has any.
+            A policy file or resource has an error, or was emptied. The mesh keeps its last valid version, if it has
+            one.
           action: >-
             Correct the policy. In Kubernetes, `kubectl get policies.policy.kgents.io -A` shows
             which Policy is invalid.

@@ -1,6 +1,6 @@
 //! Reports and dry runs say what a grant does, and an email address stands for one person.
 
-use kgents_tests::{Agent, Client, Mesh};
+use kgents_tests::{Agent, Client, Mesh, until};
 use serde_json::json;
 
 use super::deployments::with_controller;
@@ -15,10 +15,14 @@ fn a_dry_run_names_the_grant_that_a_removal_could_not_revoke() {
     let grant = mesh.json(&words("access grant --user ada --agent echo"));
     let dry_run = words("access remove-user ada --dry-run");
     assert_eq!(mesh.json(&dry_run)["failures"], json!([]));
-    mesh.write("policies/broken.cedar", "permit (");
+    let file = format!("{}.cedar", text(&grant["id"]));
+    mesh.write(&format!("policies/{file}"), "permit (");
+    until("the mistake to be read", || {
+        mesh.page("/readyz").text().contains(&file).then_some(())
+    });
     let said = mesh.cli(&dry_run).ended(0).stdout;
     assert_has(&said, &format!("would not revoke `{}`", text(&grant["id"])));
-    assert_has(&said, "broken.cedar");
+    assert_has(&said, "was edited");
     assert_eq!(mesh.client_of("ada").say("/agents/echo", "hi").status, 200);
 }
 

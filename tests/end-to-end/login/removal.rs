@@ -306,12 +306,16 @@ fn any_spelling_of_an_address_removes_her_and_finds_the_event() {
 #[test]
 fn a_grant_that_cannot_be_revoked_does_not_keep_her_in() {
     let mesh = Mesh::with(setup("", ""));
-    mesh.json(&["access", "grant", "--user", ADA, "--agent", "echo"]);
+    let grant = mesh.json(&["access", "grant", "--user", ADA, "--agent", "echo"]);
+    let file = format!("policies/{}.cedar", grant["id"].as_str().unwrap());
+    let text = std::fs::read_to_string(mesh.dir().join(&file)).unwrap();
     let ada = mesh.client_of(ADA);
-    mesh.write("policies/broken.cedar", "permit (");
-    assert_has(mesh.cli(&REMOVE).ended(1).stderr, "broken.cedar");
+    mesh.write(&file, "permit (");
+    assert_has(mesh.cli(&REMOVE).ended(1).stderr, "was edited");
     assert_eq!(ada.get("/v1/me").status, 401);
-    mesh.write("policies/broken.cedar", "");
+    // Another file's mistake is no obstacle.
+    mesh.write(&file, &text);
+    mesh.write("policies/broken.cedar", "forbid (");
     assert_eq!(mesh.json(&REMOVE)["grants"].as_array().unwrap().len(), 1);
     assert_eq!(mesh.json(&["access", "show"])["grants"], json!([]));
 }

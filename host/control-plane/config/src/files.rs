@@ -46,8 +46,24 @@ pub(super) fn each<T>(
     dir: &Path,
     subfolder: &str,
     endings: &[&str],
-    mut read: impl FnMut(&Path, String) -> Result<T, Vec<Mistake>>,
+    read: impl FnMut(&Path, String) -> Result<T, Vec<Mistake>>,
 ) -> Result<Vec<T>, Vec<FileError>> {
+    let (values, mistakes) = each_valid(dir, subfolder, endings, read)?;
+    if mistakes.is_empty() {
+        Ok(values)
+    } else {
+        Err(mistakes)
+    }
+}
+
+/// Like [`each`], but returns the values of the valid files beside the errors of the others. Fails
+/// only if the subfolder cannot be listed.
+pub(super) fn each_valid<T>(
+    dir: &Path,
+    subfolder: &str,
+    endings: &[&str],
+    mut read: impl FnMut(&Path, String) -> Result<T, Vec<Mistake>>,
+) -> Result<(Vec<T>, Vec<FileError>), Vec<FileError>> {
     let mut values = Vec::new();
     let mut mistakes = Vec::new();
     for file in files(dir, subfolder, endings)? {
@@ -58,11 +74,7 @@ pub(super) fn each<T>(
             Err(found) => mistakes.extend(found),
         }
     }
-    if mistakes.is_empty() {
-        Ok(values)
-    } else {
-        Err(mistakes)
-    }
+    Ok((values, mistakes))
 }
 
 /// Lists the files with one of the extensions at any depth of a subfolder, sorted by path.

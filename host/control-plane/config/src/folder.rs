@@ -1,8 +1,10 @@
 //! Reads a mesh folder. Each part can be read separately, so a running mesh can reload it.
 
 mod ambiguous;
+mod budget_files;
 mod budgets;
 mod ignored;
+mod partial;
 mod pheromones;
 mod policies;
 
@@ -10,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cards::cards_json;
 use crate::examples::examples_from_node;
-use crate::files::{FileError, bytes_of, each, files, keep, placed, text_of};
+use crate::files::{FileError, bytes_of, each, each_valid, files, keep, placed, text_of};
 pub use crate::layout::*;
 use crate::mesh_file::MeshFile;
 use crate::read::{parse, resources};
@@ -20,12 +22,15 @@ use crate::templates;
 use crate::values::CardSource;
 use crate::walk::{has_extension, is_of_rust_reflex};
 pub use ambiguous::cards as ambiguous_cards;
+pub use budget_files::BudgetFiles;
 pub use budgets::read_budgets;
 pub use ignored::{ignored_files, may_be_ignored};
 use kgents_config_yaml::Mistake;
 use kgents_routing::examples::ExampleFile;
+pub use partial::take_valid;
 pub use pheromones::read_pheromones;
-pub use policies::{read_policies, readable_policies};
+pub(crate) use policies::is_read as is_policy_file;
+pub use policies::{PolicyScan, read_policies, readable_policies, scan_policies};
 
 /// One policy file. The policy decider validates its text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,9 +134,22 @@ pub fn read(dir: &Path) -> Result<Content, Problems> {
 
 /// Like [`read`], for a copy. The paths in its cards are relative to the mesh folder `origin`.
 pub fn read_copy(dir: &Path, origin: &Path) -> Result<Content, Problems> {
+    read_with(dir, origin, read_policies(dir))
+}
+
+/// Like [`read`], but leaves out the policy files that have errors.
+pub fn read_beside_invalid_policies(dir: &Path) -> Result<Content, Problems> {
+    read_with(dir, dir, Ok(readable_policies(dir)))
+}
+
+fn read_with(
+    dir: &Path,
+    origin: &Path,
+    policies: Result<Vec<PolicyFile>, Vec<FileError>>,
+) -> Result<Content, Problems> {
     let mut mistakes = Vec::new();
     let mesh = keep(read_mesh(dir), &mut mistakes);
-    let policies = keep(read_policies(dir), &mut mistakes);
+    let policies = keep(policies, &mut mistakes);
     let budgets = keep(read_budgets(dir), &mut mistakes);
     let cards = keep(read_copied_cards(dir, &mesh, origin), &mut mistakes);
     let example_files = keep(read_examples(dir), &mut mistakes);
@@ -242,6 +260,21 @@ pub fn read_copied_cards(
     mesh: &MeshFile,
     origin: &Path,
 ) -> Result<Vec<Card>, Vec<FileError>> {
+    let (cards, mistakes) = scan_cards(dir, mesh, origin)?;
+    if mistakes.is_empty() {
+        Ok(cards)
+    } else {
+        Err(mistakes)
+    }
+}
+
+/// Like [`read_copied_cards`], but returns the cards of the valid files beside the errors of the
+/// others. Fails only if agents/ cannot be listed.
+pub fn scan_cards(
+    dir: &Path,
+    mesh: &MeshFile,
+    origin: &Path,
+) -> Result<(Vec<Card>, Vec<FileError>), Vec<FileError>> {
     let card = |path: &Path, text: String| {
         let card = |json| Card::File {
             path: path.to_owned(),
@@ -252,8 +285,8 @@ pub fn read_copied_cards(
             .map(card)
             .collect::<Vec<_>>())
     };
-    let mut mistakes = Vec::new();
-    let mut cards = keep(each(dir, AGENTS, endings(AGENTS), card), &mut mistakes).concat();
+    let (cards, mut mistakes) = each_valid(dir, AGENTS, endings(AGENTS), card)?;
+    let mut cards = cards.concat();
     for (name, server) in &mesh.mcp {
         let path = PathBuf::from(MESH_FILE);
         match super::servers::card(name, server) {
@@ -284,11 +317,7 @@ pub fn read_copied_cards(
             }
         }
     }
-    if mistakes.is_empty() {
-        Ok(cards)
-    } else {
-        Err(mistakes)
-    }
+    Ok((cards, mistakes))
 }
 
 /// Warnings for a folder that loads: ignored files and contradictory settings.

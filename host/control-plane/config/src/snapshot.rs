@@ -14,9 +14,11 @@ use serde_json::Value;
 
 use crate::deciders::{Configured, DECIDERS};
 use crate::files::{bytes_of, files, text_of};
-use crate::folder::{AGENTS, KINDS, PHEROMONES, POLICIES, endings, mesh_file, read_mesh};
+use crate::folder::{
+    AGENTS, KINDS, PHEROMONES, POLICIES, endings, is_policy_file, mesh_file, read_mesh,
+};
 use crate::values::CardSource;
-use crate::walk::{has_extension, is_of_rust_reflex};
+use crate::walk::is_of_rust_reflex;
 use crate::{MESH_FILE, MeshFile, Problems};
 
 /// One version of a file.
@@ -229,9 +231,12 @@ pub fn part_of(path: &str) -> &'static str {
 
 /// Excludes what a mesh skips: the crates of reflexes, and other YAML such as policy tests.
 fn is_loaded(dir: &Path, path: &Path) -> bool {
+    // An emptied policy file is not a deleted one: it keeps its `forbid`s.
+    let is_policy = |text: &str| {
+        path.starts_with(POLICIES) && (text.trim().is_empty() || is_policy_file(path, text))
+    };
     let is_other_yaml = (path.starts_with(POLICIES) || path.starts_with(PHEROMONES))
-        && !has_extension(path, &["cedar"])
-        && text_of(dir, path).is_ok_and(|text| !text.contains("kgents.io/"));
+        && text_of(dir, path).is_ok_and(|text| !text.contains("kgents.io/") && !is_policy(&text));
     !is_other_yaml && !is_of_rust_reflex(dir, path)
 }
 

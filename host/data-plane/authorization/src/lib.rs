@@ -1,6 +1,7 @@
 //! The policy port of the exchange: evaluates Cedar policies through the policy decider.
 //!
 //! When a new policy set fails to load, the last good one stays active and the errors are kept.
+//! [`partial`] chooses a set that loads from files of which some are invalid.
 //! Decisions are pure functions of their inputs, so they are cached until the set, the decider
 //! or the agent changes.
 //!
@@ -11,6 +12,7 @@ mod changes;
 mod delegation;
 mod loaded_set;
 mod namespace;
+pub mod partial;
 mod query;
 mod tenant_actions;
 mod tool_rules;
@@ -297,7 +299,7 @@ impl PolicyStore {
         policies.number + self.decider.replaceable().generation()
     }
 
-    /// The decisions of all sets in scope.
+    /// The decisions of all sets in scope. A denial with `approval` is a `forbid` with `@approval`.
     fn decide(
         &self,
         current: &Generation,
@@ -312,14 +314,6 @@ impl PolicyStore {
         let mut decisions = self.evaluate(&current.folder, with_shadows, principal, &queries)?;
         if !current.namespaces.is_empty() {
             self.apply_namespaces(current, with_shadows, principal, requests, &mut decisions)?;
-        }
-        // A `forbid` with `@approval` has nothing to hold if no set permits the request.
-        for decision in decisions
-            .iter_mut()
-            .filter(|decision| !decision.allowed && decision.approval.is_some())
-        {
-            decision.approval = None;
-            decision.policy = PolicyDecision::none().policy;
         }
         self.apply_sources(current, with_shadows, principal, requests, &mut decisions)?;
         Ok(decisions)
@@ -348,6 +342,7 @@ impl PolicyStore {
                 .map(|verdict| loaded.judgement(verdict));
             let mut decisions: Vec<_> = decisions.collect();
             tool_rules::add_arguments_read(set, &subject, queries, &mut decisions)?;
+            loaded.add_conditional_permits(&subject, queries, &mut decisions)?;
             Ok(decisions)
         });
         decisions.map_err(|error| {

@@ -264,7 +264,9 @@ impl Resources {
             };
             let mut records: Vec<Record> = keys.into_iter().filter_map(latest).collect();
             records.sort_by_key(|record| record.created_ms);
-            let set = policies::settle(&self.services.policies, &namespace, &mut records)
+            let before = self.stored.records.values();
+            let before: Vec<&Record> = before.filter(|record| is_here(&&record.key)).collect();
+            let set = policies::settle(&self.services.policies, &namespace, &before, &mut records)
                 .map_err(|error| format!("cannot load the policies of `{namespace}`: {error}"))?;
             changes.extend(
                 records

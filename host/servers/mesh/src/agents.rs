@@ -1,6 +1,6 @@
 //! Registers the agents of the mesh folder: its card files, and the card URLs in mesh.yaml.
 
-use kgents_config::Card;
+use kgents_config::{Card, FileError};
 use kgents_directory::BUILTIN_AGENTS;
 use kgents_nucleus::admin::{fetch_card, parse_remote_card};
 use kgents_ports::Upstream;
@@ -30,24 +30,40 @@ pub struct CardLoader {
 }
 
 impl CardLoader {
-    /// Registers the card files, and removes the agents whose file is gone. Blocks.
-    pub fn register_files(&self, cards: &[Card]) {
+    /// Registers the card files, and removes the agents whose file is gone. The agents of the files
+    /// with `errors` stay as they are. Blocks.
+    pub fn register_files(&self, cards: &[Card], errors: &[FileError]) {
         // If two cards have the same name, the last one wins.
         let mut entries = BTreeMap::new();
+        let mut refused = BTreeMap::new();
         for card in cards {
             let Card::File { path, json } = card else {
                 continue;
             };
             match self.file_entry(path, json) {
                 Ok(entry) => drop(entries.insert(entry.name.clone(), entry)),
-                Err(failure) => log_skipped(&path.display().to_string(), &failure),
+                Err(failure) => {
+                    let file = path.display().to_string();
+                    log_skipped(&file, &failure);
+                    let card = kgents_codecs::Card::try_from(bytes::Bytes::from(json.clone()));
+                    let name = card.ok().and_then(|card| card.label());
+                    refused.extend(name.map(|name| (name, file)));
+                }
             }
         }
+        self.registry.set_refused_cards(refused.clone());
+        // A deleted file that mesh.yaml still lists has an error too.
+        let is_invalid = |file: &str| {
+            errors.iter().any(|error| error.file == Path::new(file))
+                && self.rules_dir.join(file).symlink_metadata().is_ok()
+        };
         for agent in self.registry.directory().agents() {
             if let Some(file) = agent.origin.file()
                 && !entries.contains_key(&agent.name)
+                && !is_invalid(file)
             {
-                let withdrawn = if self.is_being_edited(file, &entries) {
+                let is_refused = refused.get(&agent.name).is_some_and(|own| own == file);
+                let withdrawn = if is_refused || self.is_being_edited(file, &entries) {
                     self.registry.withdraw_until_edited(&agent.name)
                 } else {
                     self.registry.withdraw(&agent.name)

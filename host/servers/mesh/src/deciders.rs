@@ -144,12 +144,11 @@ pub fn sources(files: &[PolicyFile]) -> Vec<Source> {
     files.iter().map(source).collect()
 }
 
-/// Like [`sources`], with the suspended grants out of force. Blocks.
-pub(crate) fn sources_in_force(
-    files: &[PolicyFile],
+/// Takes the suspended grants out of force. Blocks.
+pub(crate) fn without_suspended(
+    mut sources: Vec<Source>,
     documents: &kgents_storage_api::Documents,
 ) -> std::io::Result<Vec<Source>> {
-    let mut sources = sources(files);
     if let Some(suspension) = kgents_api_keys::Suspension::read(documents)? {
         kgents_admin::review::access::suspend_grants(&mut sources, &suspension);
     }

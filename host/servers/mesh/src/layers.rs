@@ -3,6 +3,7 @@
 
 use crate::agents::CardLoader;
 use crate::listener::Addresses;
+use crate::policies::PolicyLoader;
 use crate::preloaded::Preloaded;
 use crate::reflexes::ReflexLoader;
 use crate::reload::Reloader;
@@ -11,6 +12,7 @@ use crate::shared_config::SharedConfig;
 use crate::{Failure, Options, deciders, governance, kubernetes, remote_reflexes, settings};
 use kgents_admin::governance::Governance;
 use kgents_config::Config;
+use kgents_config::folder::BudgetFiles;
 use kgents_engine::Deciders;
 use kgents_federation::Federation;
 use kgents_listener::http_handler::seen_gateways::SeenGateways;
@@ -81,6 +83,11 @@ impl Layers {
             .map_err(with_repair_hint)?;
         let loader = Arc::clone(&preloaded.decider_loader);
         block_in_place(|| loader.start(&deciders::Folders::of(config), is_failover))?;
+        let policies = block_in_place(|| {
+            let store = Arc::clone(&nucleus.policies);
+            let dir = config.rules_dir.as_deref();
+            PolicyLoader::start(store, state.documents(), dir, &config.policies)
+        })?;
         let sidecars = block_in_place(|| {
             Sidecars::open(
                 sidecar_services(&nucleus, &deciders),
@@ -91,12 +98,6 @@ impl Layers {
         })?;
         let (reflex_loader, remote_reflex_problems) =
             block_in_place(|| load_reflexes(config, state, &nucleus.reflexes))?;
-        for problem in nucleus.policies.status().problems {
-            tracing::error!(
-                problem,
-                "no policies are loaded, so every request is denied; run `kgents check`"
-            );
-        }
         let card_loader = CardLoader {
             registry: Arc::clone(&nucleus.registry),
             registrar: nucleus.registrar.clone(),
@@ -104,18 +105,24 @@ impl Layers {
             upstream: Arc::clone(&nucleus.upstream) as _,
             rules_dir: config.rules_dir.clone().unwrap_or_default(),
         };
-        block_in_place(|| card_loader.register_files(&config.cards));
+        block_in_place(|| card_loader.register_files(&config.cards, &[]));
         let reloader = Arc::new(Reloader {
             card_loader: card_loader.clone(),
             registry: Arc::clone(&nucleus.registry),
-            policies: Arc::clone(&nucleus.policies),
+            policies,
             journal: Arc::clone(&nucleus.journal),
             trainer: Arc::clone(&nucleus.trainer),
             pheromones: Arc::clone(&nucleus.pheromones),
-            documents: state.documents(),
             shared,
             rules_dir: config.rules_dir.clone().unwrap_or_default(),
-            loading_policies: Default::default(),
+            budget_files: parking_lot::Mutex::new(
+                config
+                    .rules_dir
+                    .as_deref()
+                    .and_then(|dir| BudgetFiles::read(dir).ok())
+                    .unwrap_or_default(),
+            ),
+            latest_mesh: Default::default(),
         });
         if let Some(dir) = &config.rules_dir {
             reloader.declare_pheromones(dir);
@@ -283,6 +290,7 @@ fn open_federation(
         registry: Arc::clone(&nucleus.registry),
         health: Arc::clone(&nucleus.health),
         log: nucleus.log.clone(),
+        journal: Arc::clone(&nucleus.journal),
         upstream: Arc::clone(&nucleus.upstream),
         credentials: Box::new(move || sidecars.credentials()),
     };

@@ -3,7 +3,7 @@
 //!
 //! Reading order: `server` (start and stop), `standby`, `preflight`, `candidacy`, `promotion` and
 //! `handover` (replicas), `layers` (builds the subsystems), [`settings`]
-//! (converts mesh.yaml for each), `watch`, `reload` and `agents` (the mesh folder), [`reflexes`],
+//! (converts mesh.yaml for each), `watch`, `reload`, `policies` and `agents` (the mesh folder), [`reflexes`],
 //! [`deciders`] and [`suite`] (the Wasm components), `admin` and `problems` (the admin listener).
 //!
 //! Invariants:
@@ -31,6 +31,7 @@ mod layers;
 mod listener;
 mod offline_commands;
 mod options;
+mod policies;
 mod poll;
 mod preflight;
 mod preloaded;

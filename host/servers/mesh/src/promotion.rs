@@ -73,6 +73,14 @@ impl Standby {
         let layers = Layers::open(inputs, &mut self.metrics).await?;
         if let Some((shared, lease)) = term {
             block_in_place(|| shared.replica.lock().begin(lease.epoch()))?;
+            // The stored version of such a file may have a permit that the folder's has lost.
+            if shared.replica.lock().has_unstored_policies() {
+                block_in_place(|| {
+                    shared.compare()?;
+                    layers.reloader.policies.reload(&layers.reloader.rules_dir);
+                    anyhow::Ok(())
+                })?;
+            }
         }
         Ok((config, layers))
     }

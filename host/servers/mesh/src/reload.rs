@@ -1,11 +1,12 @@
 //! Reloads policies, budgets, cards, routing examples and pheromones from the mesh folder. An
-//! invalid file is logged, and the active version stays.
+//! invalid file is logged, and its active version stays. The other policies, budgets and cards apply
+//! beside it.
 
 use crate::agents::CardLoader;
-use crate::deciders::sources_in_force;
+use crate::policies::PolicyLoader;
 use crate::settings::budgets;
 use crate::shared_config::SharedConfig;
-use kgents_authorization::PolicyStore;
+use kgents_config::folder::BudgetFiles;
 use kgents_config::values::CardSource;
 use kgents_config::{Card, FileError, MeshFile, folder};
 use kgents_learning::Trainer;
@@ -13,6 +14,7 @@ use kgents_nucleus_kubernetes::Cluster;
 use kgents_pheromone_store::{DeclaredBy, Pheromones};
 use kgents_records::journal::Journal;
 use kgents_registry::Registry;
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tracing::debug;
@@ -21,18 +23,18 @@ use tracing::debug;
 pub struct Reloader {
     pub card_loader: CardLoader,
     pub registry: Arc<Registry>,
-    pub policies: Arc<PolicyStore>,
+    pub policies: PolicyLoader,
     pub journal: Arc<Journal>,
     pub trainer: Arc<Trainer>,
     pub pheromones: Arc<Pheromones>,
-    pub documents: kgents_storage_api::Documents,
     /// Set on a database.
     pub shared: Option<Arc<SharedConfig>>,
     /// See [`kgents_config::Config::rules_dir`].
     pub rules_dir: PathBuf,
-    /// Held from reading the policies until they are active, so that a slow reload cannot bring
-    /// back a policy that a later one has removed.
-    pub loading_policies: parking_lot::Mutex<()>,
+    /// The versions of the budget files that are in force.
+    pub budget_files: Mutex<BudgetFiles>,
+    /// The last valid mesh.yaml since the start. Locked while cards are reloaded.
+    pub latest_mesh: Mutex<Option<MeshFile>>,
 }
 
 impl Reloader {
@@ -61,19 +63,8 @@ impl Reloader {
         let dir = &self.rules_dir;
         debug!(dir = %dir.display(), in_cluster = cluster.is_some(), "reloading the mesh folder");
         self.declare_pheromones(dir);
-        self.reload_policies(dir);
-        let budget_files = folder::read_budgets(dir)
-            .inspect(|files| debug!(count = files.len(), "applying the budgets"));
-        match (budget_files, cluster) {
-            (Ok(files), Some(cluster)) => {
-                cluster.update_folder(|folder| folder.budgets = budgets(&files))
-            }
-            (Ok(files), None) => self.journal.configure(&budgets(&files), &[]),
-            (Err(errors), _) => tracing::error!(
-                mistakes = join(&errors),
-                "invalid budgets; keeping the active ones"
-            ),
-        }
+        self.policies.reload(dir);
+        self.reload_budgets(cluster);
         self.reload_cards(mesh_dir, mesh);
         let example_files = folder::read_examples(dir)
             .inspect(|files| debug!(count = files.len(), "applying the routing examples"));
@@ -99,41 +90,59 @@ impl Reloader {
 
     /// Registers the folder's cards. Blocks.
     pub fn reload_cards(&self, mesh_dir: &Path, mesh: &MeshFile) {
-        match folder::read_copied_cards(&self.rules_dir, mesh, mesh_dir) {
-            Ok(cards) => {
+        let mut latest = self.latest_mesh.lock();
+        if let Ok(current) = folder::read_mesh(&self.rules_dir)
+            && !is_mesh_file_empty(mesh_dir)
+        {
+            *latest = Some(current);
+        }
+        // A new entry of mesh.yaml needs a restart, but a deleted one takes access away at once.
+        let mut mesh = mesh.clone();
+        if let Some(latest) = &*latest {
+            mesh.mcp.retain(|name, _| latest.mcp.contains_key(name));
+            mesh.agents.retain(|source| latest.agents.contains(source));
+        }
+        let errors = match folder::scan_cards(&self.rules_dir, &mesh, mesh_dir) {
+            Ok((cards, errors)) => {
                 debug!(count = cards.len(), "registering the cards");
                 log_warnings(&cards);
-                self.card_loader.register_files(&cards);
+                self.card_loader.register_files(&cards, &errors);
+                errors
             }
-            Err(errors) => tracing::error!(
-                mistakes = join(&errors),
-                "invalid cards; keeping the active ones"
-            ),
+            Err(errors) => errors,
+        };
+        if !errors.is_empty() {
+            let mistakes = join(&errors);
+            tracing::error!(mistakes, "invalid cards; keeping the active ones");
         }
     }
 
-    fn reload_policies(&self, dir: &Path) {
-        let _one_at_a_time = self.loading_policies.lock();
-        let files = folder::read_policies(dir).map_err(|errors| join(&errors));
-        let sources = files.and_then(|files| {
-            sources_in_force(&files, &self.documents).map_err(|error| error.to_string())
-        });
-        match sources.map(|sources| self.policies.reload(&sources)) {
-            Ok(Ok(())) => tracing::info!(policies = self.policies.status().in_force, "policies"),
-            Ok(Err(error)) => {
-                for problem in self.policies.status().problems {
-                    tracing::error!(problem, "invalid policies; keeping the active ones");
-                }
-                debug!(code = error.code(), "refused the policies");
+    fn reload_budgets(&self, cluster: Option<&Cluster>) {
+        let mut in_force = self.budget_files.lock();
+        let log = |errors: &[FileError]| {
+            let mistakes = join(errors);
+            tracing::error!(mistakes, "invalid budgets; keeping the active ones");
+        };
+        let latest = match BudgetFiles::read(&self.rules_dir) {
+            Ok(latest) => latest,
+            Err(errors) => return log(&errors),
+        };
+        let next = match latest.parse() {
+            Ok(_) => latest,
+            Err(errors) => {
+                log(&errors);
+                in_force.with_valid_edits(&latest)
             }
-            Err(mistakes) => {
-                self.policies.unreadable(mistakes.clone());
-                tracing::error!(
-                    mistakes,
-                    "cannot read the policies; keeping the active ones"
-                );
-            }
+        };
+        let Ok(files) = next.parse() else {
+            return;
+        };
+        debug!(count = files.len(), "applying the budgets");
+        match cluster {
+            Some(cluster) => cluster.update_folder(|folder| folder.budgets = budgets(&files)),
+            None => self.journal.configure(&budgets(&files), &[]),
         }
+        *in_force = next;
     }
 
     /// Applies the folder's Pheromone resources.
@@ -150,6 +159,13 @@ impl Reloader {
             tracing::error!(mistakes, "invalid pheromones; keeping the active ones");
         }
     }
+}
+
+/// Whether mesh.yaml is empty, as in the middle of a save.
+fn is_mesh_file_empty(mesh_dir: &Path) -> bool {
+    let file = folder::mesh_file(mesh_dir);
+    let text = file.and_then(|file| kgents_config::files::text_of(mesh_dir, &file).ok());
+    text.is_none_or(|text| text.trim().is_empty())
 }
 
 /// Logs likely mistakes in the folder's cards.

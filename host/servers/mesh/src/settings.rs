@@ -87,7 +87,10 @@ pub(crate) fn nucleus(
         approval_wait: config.mesh.approvals.wait.get(),
         probe_every: config.mesh.health.every.get(),
         cards: prepared.cards.clone(),
-        policies: deciders::sources_in_force(&config.policies, &state.documents())?,
+        policies: deciders::without_suspended(
+            deciders::sources(&config.policies),
+            &state.documents(),
+        )?,
         budgets: budgets(&config.budgets),
         shares: config
             .mesh

@@ -11,6 +11,7 @@ mod own_settings;
 mod replica;
 mod store;
 mod transition;
+mod valid_files;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -33,7 +34,8 @@ const COPY: &str = ".configuration";
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 
 /// Reads the mesh folder. A replica on a database can serve the stored configuration instead, so
-/// from an invalid folder it needs only its own settings, such as `listen`.
+/// from an invalid folder it needs only its own settings, such as `listen`. Any mesh that has run
+/// before has the last valid version of an invalid policy file.
 ///
 /// # Errors
 /// If the folder is invalid, and there is no database or no such settings.
@@ -42,7 +44,12 @@ pub fn read_folder(
     data_dir: &Path,
     is_database_given: bool,
 ) -> Result<Content, Problems> {
-    folder::read(dir).or_else(|problems| {
+    let content = if data_dir.join(crate::policies::FILE).exists() {
+        folder::read_beside_invalid_policies(dir)
+    } else {
+        folder::read(dir)
+    };
+    content.or_else(|problems| {
         let has_database = is_database_given || data_dir.join(LINK_FILE).exists();
         let mesh = folder::read_mesh(dir).ok();
         let mesh = mesh.or_else(|| Memory::read(data_dir).map(|memory| memory.settings));
@@ -101,7 +108,8 @@ impl SharedConfig {
         Ok(Some(shared))
     }
 
-    fn compare(&self) -> anyhow::Result<()> {
+    /// Follows the stored configuration, or as the leader merges the edits that are left. Blocks.
+    pub fn compare(&self) -> anyhow::Result<()> {
         let mut replica = self.replica.lock();
         if !replica.is_elected {
             replica.follow()?;

@@ -107,7 +107,7 @@ pub const MISTAKES: &[Mistake<Mesh>] = &[
         fix: Fix::Run("kgents access grant"),
     },
     Mistake {
-        title: "A policy has a syntax error, so the earlier ones stay in force",
+        title: "A policy has a syntax error, so its last valid version stays in force",
         stage: |mesh| mesh.write("policies/team.cedar", TEAM),
         attempt: |mesh| checked(mesh, "team.cedar"),
         names: &["team.cedar:1", "`;`"],

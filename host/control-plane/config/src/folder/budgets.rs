@@ -7,13 +7,17 @@ use kgents_budget::DEPTH_MAX;
 use kgents_config_yaml::Mistake;
 use kgents_types::caller::removal_id;
 
-use crate::files::{FileError, each, placed};
-use crate::layout::{BUDGETS, endings};
+use super::BudgetFiles;
+use crate::files::{FileError, placed};
 use crate::read::{parse_node, resources};
 use crate::resources::{Budget, Label};
 
 /// Reads budgets/*.yaml, or returns the errors of all files. An account may have only one budget.
 pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
+    parse(&BudgetFiles::read(dir)?)
+}
+
+pub(super) fn parse(texts: &BudgetFiles) -> Result<Vec<Budget>, Vec<FileError>> {
     let mut accounts: BTreeMap<String, PathBuf> = BTreeMap::new();
     let mut users = BTreeMap::new();
     let mut read = |file: &Path, node| {
@@ -37,8 +41,15 @@ pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
             None => Ok(budget),
         }
     };
-    let files = each(dir, BUDGETS, endings(BUDGETS), |file, text| {
-        resources(&text, "Budget", |node| read(file, node))
+    let files = texts.each(|file, text| {
+        let budgets = resources(text, "Budget", |node| read(file, node))?;
+        // A failed export leaves such a file, which must not lift the limits that it had.
+        if budgets.is_empty() {
+            let message =
+                "has no Budget; restore its contents, or delete the file to remove its limits";
+            return Err(vec![Mistake::whole("", message)]);
+        }
+        Ok(budgets)
     });
     let budgets = files?.concat();
     let parents: BTreeMap<&str, Option<&str>> = budgets

@@ -36,7 +36,7 @@ function InForce({ query }) {
   return html`<${Explain} query=${query} />
     <div class="row"><h3 class="grow">Policies in force</h3><a class="button" href=${link("policies", { new: "on" })}>New policy</a></div>
     ${loaded(response, ({ policies, problems }) => html`
-      ${notice(problems.length > 0 && `The latest files did not load, so the last valid policies stay in force.\n${problems.join("\n")}`)}
+      ${notice(problems.length > 0 && `Some files did not load, so their last valid versions stay in force.\n${problems.join("\n")}`)}
       ${policies.length > 0 ? policies.map(source) : html`<p class="dim">None.</p>`}`)}`;
 }
 

@@ -272,11 +272,6 @@ pub(crate) fn check_writable(handles: &Handles, target: &Target) -> Result<(), W
     Ok(())
 }
 
-/// Fails if the target's subfolder has a mistake.
-pub(crate) fn check_loads(handles: &Handles, target: &Target) -> Result<(), Error> {
-    load(handles, folder(handles)?.dir(), target).map(drop)
-}
-
 /// Reloads the mesh folder without waiting for the file watcher.
 pub(crate) fn reload(handles: &Handles) {
     if let Ok(folder) = folder(handles) {

@@ -1,18 +1,15 @@
 //! Merges the edits of the leader's mesh folder into the stored configuration.
 
-use std::collections::BTreeSet;
-use std::num::NonZeroUsize;
 use std::time::SystemTime;
 
 use anyhow::Context as _;
-use kgents_config::folder::{self, AGENTS, BUDGETS, PHEROMONES, POLICIES, REFLEXES, ROUTING};
+use kgents_config::folder::{PHEROMONES, POLICIES};
 use kgents_config::merge::Base;
 use kgents_config::snapshot::{Snapshot, part_of};
-use kgents_config::{Config, MESH_FILE, PolicyFile};
+use kgents_config::{Config, MESH_FILE};
 
 use super::replica::{Replica, is_alone};
 use super::store::Stored;
-use crate::deciders;
 
 /// The state of a leader that has started.
 pub(super) struct Term {
@@ -77,6 +74,12 @@ impl Replica {
             is_behind: true,
         });
         self.save(self.copied.clone())
+    }
+
+    /// Whether the folder has edits of policies that could not be stored.
+    pub fn has_unstored_policies(&self) -> bool {
+        let edits = self.base.edits(self.sides());
+        edits.iter().any(|path| part_of(path) == POLICIES)
     }
 
     /// Merges the folder's edits into the copy, and stores the valid ones. The copy gets the invalid
@@ -157,48 +160,6 @@ impl Replica {
         Ok(self.stored.head.has_had_standbys
             || self.alone_at.is_none()
             || !is_alone(&self.database, self.address)?)
-    }
-
-    /// Writes `files` to the copy. Returns them with the stored version of mesh.yaml and of each
-    /// invalid part.
-    pub(super) fn valid_parts(&mut self, mut files: Snapshot) -> anyhow::Result<Snapshot> {
-        self.update_copy(&files)?;
-        let copy = self.copy();
-        let changed = files.differences(&self.stored.files);
-        for part in BTreeSet::from_iter(changed.iter().map(|path| part_of(path))) {
-            let is_valid = match part {
-                POLICIES => {
-                    folder::read_policies(&copy).is_ok_and(|policies| self.can_load(&policies))
-                }
-                BUDGETS => folder::read_budgets(&copy).is_ok(),
-                AGENTS => folder::read_cards(&copy, &self.config.mesh).is_ok(),
-                ROUTING => folder::read_examples(&copy).is_ok(),
-                PHEROMONES => folder::read_pheromones(&copy).is_ok(),
-                // Their loader stores the last good version of each file.
-                REFLEXES => true,
-                MESH_FILE => false,
-                // So does the loader of the deciders, which needs no entry that is unreadable.
-                decider => files.0.get(decider).is_none_or(|file| file.bytes.is_some()),
-            };
-            for path in changed
-                .iter()
-                .filter(|path| !is_valid && part_of(path) == part)
-            {
-                files.take(path, &self.stored.files);
-            }
-        }
-        Ok(files)
-    }
-
-    /// Whether the next leader could start with these policies. A replacement of the policy decider
-    /// may refuse valid ones.
-    fn can_load(&self, policies: &[PolicyFile]) -> bool {
-        match &self.policy {
-            Some(decider) => decider
-                .load_limited(&deciders::sources(policies), NonZeroUsize::MIN)
-                .is_ok(),
-            None => deciders::validate_policies(policies).is_ok(),
-        }
     }
 
     fn save(&mut self, files: Snapshot) -> anyhow::Result<()> {

@@ -66,7 +66,8 @@ impl ReviewService {
         revoked: &mut Vec<String>,
     ) -> Result<(), Failure> {
         // A grant that is not in force now would be once the folder is repaired.
-        if !self.handles.policies.status().problems.is_empty() {
+        let status = self.handles.policies.status();
+        if status.in_force == 0 && !status.problems.is_empty() {
             let message = "the policies do not load, which `kgents check` explains";
             return Err(Failure::new(FailureKind::Refused, message));
         }

@@ -114,7 +114,7 @@ impl Survey {
             self.notes.insert(note.to_owned());
         }
         if !self.viewer.handles.policies.status().problems.is_empty() {
-            let note = "the latest policy files did not load, so these are the last valid policies";
+            let note = "a policy file is invalid, so its last valid version is in force";
             self.notes.insert(format!("{note}; run `kgents check`"));
         }
         let is_overview = callers.is_empty() && question.agent.is_none();
@@ -139,8 +139,8 @@ impl Survey {
         let note = match caller {
             Caller::Group(_) => "a member may have other access by its name or its other groups",
             Caller::CallingAgent(_) if delegation.settings.is_enforced => {
-                "delegation is enforced, so each call also needs the original caller's access, or \
-                 `act-alone`"
+                "delegation is enforced, so a call for a user needs her access too, and any other \
+                 needs `act-alone`"
             }
             _ => "the mesh knows only the groups of API keys; add those of a token with --group",
         };

@@ -38,11 +38,12 @@ impl ReviewService {
         }
         let handles = Arc::clone(&self.handles);
         blocking(move || {
-            folder::check_writable(&handles, &target).map_err(|error| refused(&target, error))?;
-            folder::check_loads(&handles, &target).map_err(|error| {
-                let message = format!("the policies do not load: {}", error_chain(&error));
-                Failure::new(FailureKind::Refused, message).hint("run `kgents check`")
-            })
+            let file = format!("{}.cedar", target.name);
+            let problems = handles.policies.status().problems;
+            if problems.iter().any(|problem| problem.starts_with(&file)) {
+                return Err(refused(&target, WriteError::Changed));
+            }
+            folder::check_writable(&handles, &target).map_err(|error| refused(&target, error))
         })
         .await
     }
@@ -81,7 +82,7 @@ impl ReviewService {
     }
 }
 
-/// Changes the file and reloads the folder. If the policies do not load, restores the file.
+/// Changes the file and reloads the folder. If the change is not in force then, restores the file.
 fn in_folder(
     handles: &Handles,
     target: &Target,
@@ -89,7 +90,7 @@ fn in_folder(
     to: Option<&str>,
 ) -> Result<(), Failure> {
     // A suspended grant that is granted again is resumed.
-    if to.is_some() && handles.policies.status().problems.is_empty() {
+    if to.is_some() {
         handles.api_keys.resume(Some(&target.name))?;
     }
     // A file that was deleted by hand stays in force until the next reload.
@@ -101,7 +102,7 @@ fn in_folder(
         .policies
         .ids()
         .contains(&target.name.as_str().into());
-    if problems.is_empty() && is_in_force == to.is_some() {
+    if is_in_force == to.is_some() {
         return Ok(());
     }
     tracing::debug!(%target, is_in_force, problems = problems.len(), "rolling back a grant");
