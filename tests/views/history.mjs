@@ -208,7 +208,8 @@ async function beMember() {
   if (screenshots) await page.screenshot({ path: `${screenshots}/week-member.png`, fullPage: true });
   await open("#/user?name=noor&since=7d");
   await shows("No calls in this time range");
-  assert.deepEqual((await api("audit/events?caller=maria&outcome=denied")).events, []);
+  const { events } = await api("audit/events?caller=maria&outcome=denied");
+  assert.deepEqual(events.filter(({ spec }) => spec.agent.name === "maria"), []);
 }
 
 try {

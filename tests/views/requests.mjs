@@ -85,8 +85,8 @@ async function inspect(name) {
 async function filterAndPage() {
   await open("requests?since=7d", ".calls");
   await page.type("[name=user]", "maria\n");
-  const first = await api("calls?since=7d&user=maria&first_only=true");
-  const second = await api(`calls?since=7d&user=maria&first_only=true&before=${first.older}`);
+  const first = await api("calls?since=7d&user=maria");
+  const second = await api(`calls?since=7d&user=maria&before=${first.older}`);
   await lists(first.calls[0].event);
   assert.deepEqual(await listed(), first.calls.map(({ event }) => event));
   await click("a::-p-text(Older)");

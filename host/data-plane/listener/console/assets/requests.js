@@ -8,15 +8,14 @@ import { badge, dataNotices, duration, field, link, loaded, money, nameLink, num
 /** @import { Json } from "./api.js" */
 
 const NAMES = ["user", "group", "caller", "agent", "tool", "model"];
-/** These filters are about one call, which may be anywhere in its request. */
-const CALL_FILTERS = ["caller", "agent", "tool", "model", "outcome"];
 const [LIVE_MS, RECENT_MS] = [3000, 15_000];
 const TIME = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short", hour: "2-digit", minute: "2-digit", second: "2-digit" });
 
 /** @param {{query: Record<string, string>}} props */
 export function Requests({ query }) {
   const filter = Object.fromEntries([...NAMES, "outcome"].map((name) => [name, query[name]]));
-  const needsAll = CALL_FILTERS.some((name) => query[name]);
+  // A match may be anywhere in its request, and a user's calls include those that agents made for her.
+  const needsAll = Object.values(filter).some(Boolean);
   const showsAll = needsAll || Boolean(query.all);
   const path = `calls?${rangeQuery({ ...filter, first_only: !showsAll, before: query.before })}`;
   const found = useApi(path, query.before ? undefined : LIVE_MS);
@@ -33,7 +32,7 @@ export function Requests({ query }) {
       </select>
       <label><input type="checkbox" name="all" defaultChecked=${showsAll} disabled=${needsAll} /> inner calls</label>
       <button class="primary">Filter</button>
-      ${Object.values(filter).some(Boolean) && html`<a href=${link("requests")}>Clear</a>`}
+      ${needsAll && html`<a href=${link("requests")}>Clear</a>`}
     </form>
     ${loaded({ ...found, data: shown.current.data }, (page) => html`
       ${dataNotices(page)}
