@@ -68,21 +68,6 @@ fn up_creates_a_missing_folder_and_keeps_an_existing_one() {
 }
 
 #[test]
-fn up_warns_if_the_data_folder_last_served_another_mesh_folder() {
-    const WARNING: &str = "last served another mesh folder";
-    let mut mesh = Mesh::start();
-    mesh.restart();
-    assert!(!mesh.log().contains(WARNING));
-    mesh.stop();
-    // As after a start with that folder.
-    let first = mesh.scratch().join("first");
-    fs::create_dir(&first).unwrap();
-    fs::write(mesh.data().join(".mesh-folder"), first.to_str().unwrap()).unwrap();
-    mesh.up();
-    assert!(mesh.log().contains(WARNING), "{}", mesh.log());
-}
-
-#[test]
 fn the_next_command_says_that_the_port_was_in_use() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();

@@ -11,10 +11,12 @@ use super::{SPEND, SetOnDrop, TOKENS, Task, arrivals, call, leads, occurrences, 
 use crate::routing::{Agents, FLIGHTS, HOTELS, turn};
 
 /// What a data folder may hold when the state is in a database.
-const LOCAL_FILES: [&str; 16] = [
+const LOCAL_FILES: [&str; 18] = [
     ".configuration",
     ".configuration.json",
+    ".last-run.json",
     ".mesh-folder",
+    ".mesh-owner.json",
     ".reserve",
     "apps",
     "lock",

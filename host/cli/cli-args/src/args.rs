@@ -55,6 +55,10 @@ pub struct UpArgs {
     /// current folder
     #[arg(long, value_name = "FILE", requires = "gateway_only")]
     pub env_file: Option<PathBuf>,
+    /// Take over a data folder that belongs to another mesh folder. That mesh's keys and tokens then
+    /// work in this one
+    #[arg(long, conflicts_with = "from")]
+    pub adopt_data: bool,
     /// With a database: replace the stored configuration with this mesh folder, once this replica
     /// is the leader
     #[arg(long, conflicts_with = "from")]

@@ -10,6 +10,7 @@ use std::path::{Component, Path, PathBuf};
 
 use kgents_config::deciders::{Configured, DECIDERS};
 use kgents_config::folder::{self, KINDS, is_mesh_file, mesh_file};
+use kgents_config::mesh_id::MESH_ID_FILE;
 use kgents_config::run::{Found, find};
 use kgents_config::snapshot::Snapshot;
 use kgents_config::walk::{files_below, has_extension, is_rust_reflex};
@@ -153,6 +154,7 @@ impl Collected {
         };
         self.add(dir, &settings);
         self.add(dir, Path::new(".gitignore"));
+        self.add(dir, Path::new(MESH_ID_FILE));
         for subfolder in KINDS.map(|kind| kind.1).into_iter().chain([SECRETS]) {
             let root = dir.join(subfolder);
             let is_build = |path: &Path| {

@@ -162,15 +162,16 @@ impl Restore {
             swap::confirm(&self.data_dir)
         };
         confirm().map_err(failed)?;
+        // Before the folder is finished, since a repeated restore would then not write it.
+        let written = folder.map(|folder| &folder.path);
+        if let Some(mesh_dir) = written.or(self.mesh_dir.as_ref()) {
+            Owner::record_restored(&self.data_dir, mesh_dir)?;
+        }
         if let Some(folder) = folder {
             folder
                 .finish()
                 .and_then(|()| mesh_folder::note_mesh_folder(&self.data_dir, Some(&folder.path)))
                 .map_err(cannot("write to", &folder.path))?;
-        }
-        let written = folder.map(|folder| &folder.path);
-        if let Some(mesh_dir) = written.or(self.mesh_dir.as_ref()) {
-            Owner::record_restored(&self.data_dir, mesh_dir)?;
         }
         swap::finish_restore(&self.data_dir)
     }

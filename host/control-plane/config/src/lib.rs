@@ -24,6 +24,7 @@ mod layout;
 pub mod mcp_settings;
 pub mod merge;
 pub mod mesh_file;
+pub mod mesh_id;
 pub mod oauth;
 pub mod owners;
 pub mod paths;
@@ -186,7 +187,7 @@ mod tests {
     fn the_init_templates_are_valid_and_equal_the_defaults_but_for_reservations() {
         let dir = tempfile::tempdir().unwrap();
         let files = templates::write(dir.path(), "ada", false).unwrap();
-        assert_eq!(files.len(), 6);
+        assert_eq!(files.len(), 7);
         let content = folder::read(dir.path()).unwrap();
         assert_eq!(content, folder::built_in("ada").unwrap());
         let estimating = MeshFile {

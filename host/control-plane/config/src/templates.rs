@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use kgents_types::resources::AgentCard;
 
 use crate::layout::{KINDS, MESH_FILE, mesh_file};
+use crate::mesh_id::{self, MESH_ID_FILE};
 
 /// mesh.yaml; every key shown but `reservations` is at its default.
 pub const MESH_YAML: &str = include_str!("templates/mesh.yaml");
@@ -85,7 +86,7 @@ pub fn write(dir: &Path, operator: &str, force: bool) -> Result<Vec<PathBuf>, Er
     let (policy, policy_text) = operator_policy(operator);
     let (reflexes, reflexes_text) = reflexes_policy();
     let (budget, budget_text) = mesh_budget();
-    let files = [
+    let mut files = vec![
         (PathBuf::from(MESH_FILE), MESH_YAML.to_owned()),
         (Path::new("policies").join(policy), policy_text),
         (
@@ -99,6 +100,10 @@ pub fn write(dir: &Path, operator: &str, force: bool) -> Result<Vec<PathBuf>, Er
         ),
         (PathBuf::from(".gitignore"), GITIGNORE.to_owned()),
     ];
+    // `force` resets the files of a mesh, which keeps its data.
+    if mesh_file(dir).is_none() {
+        files.insert(0, (PathBuf::from(MESH_ID_FILE), mesh_id::new_file()));
+    }
     let paths = files.iter().map(|(file, _)| file.clone());
     let mut paths = paths.chain(mesh_file(dir));
     if !force && let Some(file) = paths.find(|file| dir.join(file).exists()) {
@@ -143,6 +148,18 @@ mod tests {
         assert!(!dir.path().join("mesh.yaml").exists());
         write(dir.path(), "ada", true).unwrap();
         assert_ne!(std::fs::read_to_string(&mine).unwrap(), "mine");
+    }
+
+    #[test]
+    fn each_new_folder_gets_an_id_which_force_keeps() {
+        let [first, second] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let written = |dir: &Path| {
+            write(dir, "ada", true).unwrap();
+            mesh_id::read(dir).unwrap().unwrap()
+        };
+        let id = written(first.path());
+        assert_eq!(written(first.path()), id);
+        assert_ne!(written(second.path()), id);
     }
 
     #[test]

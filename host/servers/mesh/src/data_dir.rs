@@ -1,9 +1,10 @@
 //! Creates and locks the data folder.
 
-use crate::Failure;
+use crate::{Failure, Options};
 use anyhow::Context as _;
-use kgents_config::paths;
+use kgents_backup::Owner;
 use kgents_config::run::LOCK_FILE;
+use kgents_config::{Config, paths};
 use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time::Duration;
@@ -28,24 +29,29 @@ pub(crate) fn open(data_dir: &Path) -> anyhow::Result<File> {
     Ok(file)
 }
 
-/// Tells later backups where the mesh folder is, and warns if it was another before. Blocks.
-pub(crate) fn note_mesh_folder(config: &kgents_config::Config) {
+/// Refuses a data folder of another mesh, whose keys and tokens would work in this one. Blocks.
+pub(crate) fn check_owner(config: &Config, options: &Options) -> anyhow::Result<()> {
+    // With a database's URL and key, the operator has named the mesh to join.
+    let is_chosen = options.adopts_data || options.database.is_some();
+    let Some(mesh_dir) = config.mesh_dir.as_deref().filter(|_| !is_chosen) else {
+        return Ok(());
+    };
+    let message = match Owner::other_than(&config.data_dir, mesh_dir) {
+        Ok(None) => return Ok(()),
+        Ok(Some(owner)) => owner.conflict(&config.data_dir),
+        Err(error) => format!("cannot tell which mesh the data folder belongs to: {error}"),
+    };
+    Err(Failure::new("OTHER_MESH", message).hint(Owner::HINT).into())
+}
+
+/// Gives the data folder to this mesh, and tells later backups where its mesh folder is. Blocks.
+pub(crate) fn note_mesh_folder(config: &Config) -> anyhow::Result<()> {
     let mesh_dir = config.mesh_dir.as_deref();
-    // A folder that is gone has been moved, or was mounted in an earlier pod.
-    if let Some(last) = kgents_backup::last_mesh_folder(&config.data_dir)
-        && let Ok(last) = last.canonicalize()
-        && let Some(Ok(current)) = mesh_dir.map(Path::canonicalize)
-        && last != current
-    {
-        tracing::warn!(
-            last = %last.display(),
-            "the data folder last served another mesh folder, and keeps its agents, keys and audit log; \
-             for a separate mesh, pass --data DIR"
-        );
-    }
+    Owner::record(&config.data_dir, mesh_dir)?;
     if let Err(error) = kgents_backup::note_mesh_folder(&config.data_dir, mesh_dir) {
         tracing::warn!(%error, "cannot note the mesh folder; pass --mesh-dir to `kgents backup`");
     }
+    Ok(())
 }
 
 fn lock(data_dir: &Path) -> anyhow::Result<File> {

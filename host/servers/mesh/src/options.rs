@@ -26,6 +26,8 @@ pub struct Options {
     /// Whether the mesh folder replaces an older stored configuration once this replica leads. It
     /// always does in Kubernetes, where a new pod has the current ConfigMap.
     pub adopts_folder: bool,
+    /// Whether the mesh takes over a data folder that belongs to another mesh.
+    pub adopts_data: bool,
 }
 
 /// The addresses of a mesh whose gateway and deciders run as a Spin application. The caller writes
@@ -61,6 +63,7 @@ impl Default for Options {
             database: None,
             advertise: None,
             adopts_folder: false,
+            adopts_data: false,
         }
     }
 }

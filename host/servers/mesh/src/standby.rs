@@ -65,10 +65,11 @@ impl Standby {
     /// runtime.
     ///
     /// # Errors
-    /// If another mesh uses the data folder, an address is in use, or the database is unusable.
+    /// If another mesh uses or owns the data folder, an address is in use, or the database is unusable.
     pub async fn open(config: &Config, options: Options) -> Result<Self, Error> {
         let opening = async {
             let lock = block_in_place(|| data_dir::open(&config.data_dir))?;
+            block_in_place(|| data_dir::check_owner(config, &options))?;
             // It ends here: a standby that kept it would have no reserve left when it is elected.
             let _loan = block_in_place(|| Loan::for_start(&config.data_dir));
             let listeners = Listeners::bind(&config.mesh, options.suite).await?;
@@ -76,7 +77,7 @@ impl Standby {
             let state =
                 block_in_place(|| State::for_mesh(&config.data_dir, options.database.as_ref()))
                     .map_err(Failure::from)?;
-            block_in_place(|| data_dir::note_mesh_folder(config));
+            block_in_place(|| data_dir::note_mesh_folder(config))?;
             let drain_timeout = config.mesh.drain_timeout.get();
             let mut candidacy = None;
             let mut front = None;

@@ -110,6 +110,7 @@ fn options(args: &UpArgs, suite: Option<&Suite>) -> Options {
             .map(|(url, key_file)| kgents_storage_backend::postgres::Settings { url, key_file }),
         advertise: args.advertise,
         adopts_folder: args.adopt_folder,
+        adopts_data: args.adopt_data,
         ..Options::default()
     }
 }

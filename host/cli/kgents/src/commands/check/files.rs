@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use kgents_config::Budget;
+use kgents_backup::Owner;
 use kgents_nucleus::HISTORY;
 use kgents_records::store::{self, Store};
-use kgents_types::caller::{USER_ACCOUNT_PREFIX, display_name};
 use kgents_types::error_chain;
 
 use super::Finding;
@@ -257,19 +256,23 @@ pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding
     );
     findings.extend(
         config
-            .budgets
-            .iter()
-            .filter_map(|budget| missed_sign_on(budget, &config)),
-    );
-    findings.extend(
-        config
             .mesh_dir
             .iter()
             .flat_map(|dir| exposed_folders(context, dir)),
     );
+    findings.extend(other_owner(&config));
     findings.extend(super::settings::findings(&config));
     findings.push(finding);
     (findings, Some(Folder { config, policies }))
+}
+
+/// Warns that `kgents up` would refuse the data folder. The folder may be meant to run elsewhere.
+fn other_owner(config: &Config) -> Option<Finding> {
+    let message = match Owner::other_than(&config.data_dir, config.mesh_dir.as_deref()?) {
+        Ok(owner) => owner?.conflict(&config.data_dir),
+        Err(error) => error.to_string(),
+    };
+    Some(Finding::warn("data folder", message, Owner::HINT))
 }
 
 /// Warns that the mesh folder of the last start is gone. Call it if no folder was found.
@@ -293,25 +296,6 @@ pub fn ignored_policies(dir: &Path) -> Vec<Finding> {
     policies
         .map(|message| Finding::warn("mesh folder", message, "correct, move or delete it"))
         .collect()
-}
-
-/// Warns of a Budget whose user has no issuer's prefix in a mesh with single sign-on.
-fn missed_sign_on(budget: &Budget, config: &Config) -> Option<Finding> {
-    let oauth = config.mesh.oauth.as_ref()?;
-    let wanted = budget.sign_on_user(&oauth.prefix)?;
-    let user = budget.user()?;
-    let user = display_name(&user);
-    let account = budget.spec.account.get();
-    let message = format!(
-        "the Budget of `{account}` limits `{user}` only with a key or token from the mesh, and not \
-         with single sign-on"
-    );
-    let fix = format!(
-        "write `user: {wanted}` (the prefix and her `{}` claim), or \
-         `user: {USER_ACCOUNT_PREFIX}{user}` if you mean the local user",
-        oauth.subject
-    );
-    Some(Finding::warn("mesh folder", message, fix))
 }
 
 /// Warns of each program that is given the mesh folder or the data folder. Files that do not parse
