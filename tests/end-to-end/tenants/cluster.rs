@@ -171,9 +171,22 @@ impl Cluster {
     pub fn fail_build(&self, key: &Key, spec: &Value) {
         let message = "rustc is not on the PATH; install it from https://rustup.rs";
         let problem = json!({ "reason": "BuildFailed", "message": message, "spec": spec });
+        self.report(key, &problem);
+    }
+
+    /// Reports a Reflex that the controller has seen, and not compiled yet.
+    pub fn start_build(&self, key: &Key, spec: &Value) {
+        let message = "it is being compiled";
+        self.report(
+            key,
+            &json!({ "reason": "Building", "message": message, "spec": spec }),
+        );
+    }
+
+    fn report(&self, key: &Key, problem: &Value) {
         let desired = json!({
             "key": key.json(), "uid": key.json().to_string(), "created_ms": 1,
-            "digest": "failed", "content": { "Err": problem },
+            "digest": problem["reason"], "content": { "Err": problem },
         });
         self.change(&json!({ "apply": [desired], "delete": [] }));
     }

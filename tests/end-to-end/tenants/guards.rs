@@ -51,6 +51,51 @@ fn only_the_operators_missing_guard_makes_the_mesh_unready() {
 }
 
 #[test]
+fn a_guard_holds_calls_while_it_is_built_and_a_tenants_only_those_to_its_agent() {
+    let cluster = Cluster::start("", "");
+    let agent = Agent::start();
+    let apply = |key: &Key, spec: &Value| cluster.apply(key, &cluster.prepare(key, spec), 1);
+    let address = agent
+        .address()
+        .replace("127.0.0.1", "own.team.svc.localhost");
+    let card = json!({
+        "description": "Helps", "interfaces": [{ "url": format!("http://{address}/rpc") }],
+        "skills": [{ "id": "secret" }],
+    });
+    apply(&Key::new("AgentCard", "team", "own"), &card);
+    let permit = json!({ "cedar": "permit (principal, action, resource);" });
+    apply(&Key::new("Policy", MESH, "all"), &permit);
+    let operator = &cluster.operator;
+    assert_eq!(operator.say("/", "secret").status, 200);
+    let foreign = [("everything", None), ("foreign", Some("l-gent"))];
+    for (name, to) in foreign {
+        cluster.start_build(&Key::new("Reflex", "team", name), &guard(to));
+    }
+    // The question at `/` is routed to `own`.
+    for (namespace, to, held, free) in [
+        ("team", "own", &["/agents/own", "/"][..], "/"),
+        (MESH, "echo", &["/agents/echo"], "/agents/l-gent"),
+    ] {
+        let key = Key::new("Reflex", namespace, "filter");
+        let component = cluster.prepare(&key, &guard(Some(to)));
+        cluster.start_build(&key, &guard(Some(to)));
+        std::thread::scope(|scope| {
+            let call = |path: &'static str| scope.spawn(move || operator.say(path, "secret"));
+            let calls = Vec::from_iter(held.iter().copied().map(call));
+            assert_eq!(operator.say(free, "l-gent").status, 200, "{namespace}");
+            assert_eq!(operator.get("/readyz").status, 200, "{namespace}");
+            let list = cluster.mesh.cli(&["reflex", "list"]).stdout;
+            assert_has(list, &format!("{namespace}/filter: being compiled"));
+            assert!(!calls.iter().any(|call| call.is_finished()), "{namespace}");
+            cluster.apply(&key, &component, 1);
+            for call in calls {
+                assert_has(call.join().unwrap().text(), "private");
+            }
+        });
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn every_view_shows_why_a_reflex_resource_was_not_built_also_after_a_restart() {
     let mut cluster = Cluster::start("", "");

@@ -179,6 +179,16 @@ pub trait Interceptor: Send + Sync {
         None
     }
 
+    /// Like [`Self::wait_for_rules`], for the guards that hold a call only once it is routed to `agent`.
+    fn wait_for_agent_rules<'a>(
+        &'a self,
+        _principal: &'a Principal,
+        _call: &'a Call,
+        _agent: &'a str,
+    ) -> Option<BoxFuture<'a, ()>> {
+        None
+    }
+
     /// Runs the rules that see a request before it is routed.
     fn run_pre_route_rules(&self, call: &InterceptedCall<'_>) -> Verdict;
 

@@ -24,15 +24,21 @@ const FAILED: &str = "BuildFailed";
 /// The retry delay for a build that failed for a reason outside the resource.
 type Retries = BTreeMap<Key, (Backoff, Instant)>;
 
+/// When each namespace last had a build, since the queue was empty.
+type Turns = BTreeMap<String, Instant>;
+
 pub(crate) async fn run(shared: &Shared) {
     let builder = Arc::new(Builder::new(&shared.settings.cache_dir));
     let mut changes = shared.changes();
     let mut retries = Retries::new();
+    let mut turns = Turns::new();
     loop {
-        let Some(item) = next(shared, &mut retries) else {
+        let Some(item) = next(shared, &mut retries, &turns) else {
+            turns.clear();
             changes.wait(RECHECK_EVERY).await;
             continue;
         };
+        turns.insert(item.key.namespace.clone(), Instant::now());
         tracing::debug!(resource = %item.key, is_retry = retries.contains_key(&item.key), "building a reflex");
         let content = build(shared, &builder, &item).await;
         let content = content.map_err(|problem| with_spec(problem, &item));
@@ -58,7 +64,8 @@ pub(crate) async fn run(shared: &Shared) {
     }
 }
 
-fn with_spec(problem: Problem, item: &Item) -> Problem {
+/// Adds the fields from which the nucleus tells which calls the reflex guards.
+pub(crate) fn with_spec(problem: Problem, item: &Item) -> Problem {
     let field = |key: &'static str| Some((key.to_owned(), item.spec(key)?.clone()));
     let fields = ["mode", "trigger", "then"].into_iter().filter_map(field);
     Problem {
@@ -68,7 +75,9 @@ fn with_spec(problem: Problem, item: &Item) -> Problem {
 }
 
 /// A reflex that needs building; new ones come before retries. Forgets finished builds.
-fn next(shared: &Shared, retries: &mut Retries) -> Option<Arc<Item>> {
+///
+/// Calls wait for a guard's build, so the mesh's namespace comes first, and tenants take turns.
+fn next(shared: &Shared, retries: &mut Retries, turns: &Turns) -> Option<Arc<Item>> {
     let observed = shared.mesh.lock().resources.clone()?;
     let cache = shared.cache.lock();
     let is_missing = |item: &&Arc<Item>| {
@@ -89,7 +98,14 @@ fn next(shared: &Shared, retries: &mut Retries) -> Option<Arc<Item>> {
             .get(key)
             .is_some_and(|(_, at)| *at <= Instant::now())
     };
-    let new = missing.values().find(|item| !built.contains_key(&item.key));
+    let new = missing
+        .values()
+        .filter(|item| !built.contains_key(&item.key));
+    let new = new.min_by_key(|item| {
+        let namespace = &item.key.namespace;
+        let is_tenant = shared.settings.mesh().is_tenant(namespace);
+        (is_tenant, turns.get(namespace))
+    });
     let item = new.or_else(|| missing.values().find(|item| is_due(&item.key)))?;
     Some(Arc::clone(item))
 }

@@ -10,8 +10,8 @@ use kgents_kubernetes_api::kinds;
 use serde_json::Value;
 
 use crate::cache::{Cache, Item, digest};
-use crate::endpoint;
 use crate::tenancy::{Forbidden, MeshLocation};
+use crate::{build, endpoint};
 
 /// Resources in one request: each is one commit and one rebuild of the directory.
 const BATCH: usize = 500;
@@ -124,6 +124,21 @@ pub(crate) fn desired(item: &Item, digest: String, content: Result<Content, Prob
     }
 }
 
+/// The result of a Reflex's build. Until there is one, the nucleus learns which calls must wait.
+fn reflex(item: &Item, built: Option<&Desired>, observed: Option<&Observed>) -> Option<Desired> {
+    let known = observed.map_or("", |observed| &observed.digest);
+    match built.filter(|built| built.digest.starts_with(&item.digest)) {
+        Some(built) => (built.digest != known).then(|| built.clone()),
+        None if known.starts_with(&item.digest) => None,
+        None => {
+            let problem = Problem::new(Problem::BUILDING, "it is being compiled");
+            let problem = build::with_spec(problem, item);
+            let digest = format!("{}-building", item.digest);
+            Some(desired(item, digest, Err(problem)))
+        }
+    }
+}
+
 /// The next batch of changes; empty when the nucleus is up to date.
 pub(crate) fn next(
     cache: &Cache,
@@ -165,11 +180,10 @@ pub(crate) fn next(
                 return changes;
             }
             let desired = match kind {
-                Kind::Reflex => built
-                    .get(&wanted.item.key)
-                    .filter(|built| built.digest.starts_with(&*wanted.digest))
-                    .filter(|built| !has(&built.key, &built.digest))
-                    .cloned(),
+                Kind::Reflex => {
+                    let key = &wanted.item.key;
+                    reflex(wanted.item, built.get(key), observed.get(key))
+                }
                 _ => Some(wanted.desired(mesh.domain)),
             };
             bytes += serde_json::to_vec(&desired).map_or(0, |json| json.len());
@@ -276,6 +290,30 @@ mod tests {
             let refused = serve(&alias, &observed).unwrap().content.unwrap_err();
             assert_eq!(refused.reason, Problem::FORBIDDEN, "{spec}");
         }
+    }
+
+    #[test]
+    fn a_reflex_is_announced_once_before_its_build_is_sent() {
+        let spec = json!({"trigger": {"request": {"to": "calc"}}, "then": [{"deny": {}}]});
+        let object =
+            json!({"metadata": {"name": "guard", "namespace": "a", "uid": "1"}, "spec": spec});
+        let item = Item::of(Kind::Reflex, serde_json::from_value(object).unwrap());
+        let earlier = Observed {
+            digest: "an earlier version".to_owned(),
+            ..Observed::default()
+        };
+        let announced = reflex(&item, None, None).unwrap();
+        assert_eq!(reflex(&item, None, Some(&earlier)), Some(announced.clone()));
+        let problem = announced.content.unwrap_err();
+        assert_eq!(problem.reason, Problem::BUILDING);
+        assert_eq!(problem.spec.as_deref(), Some(&spec));
+        let observed = Observed {
+            digest: announced.digest,
+            ..Observed::default()
+        };
+        assert_eq!(reflex(&item, None, Some(&observed)), None);
+        let built = desired(&item, item.digest.clone(), Ok(Content::Document(spec)));
+        assert_eq!(reflex(&item, Some(&built), Some(&observed)), Some(built));
     }
 
     #[test]

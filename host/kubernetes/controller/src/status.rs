@@ -72,6 +72,9 @@ fn due(shared: &Shared) -> Vec<(Arc<Item>, Status)> {
     let fresh = |item: &Arc<Item>| {
         let observed = mesh.resources.as_ref().and_then(|all| all.get(&item.key));
         let wanted = plan::wanted(item, observed, &cache, shared.settings.mesh())?;
+        // A Reflex gets its status when its build has ended.
+        let is_building = |problem: &Problem| problem.reason == Problem::BUILDING;
+        let observed = observed.filter(|it| !it.problem.as_ref().is_some_and(is_building));
         let status = match observed.filter(|observed| observed.digest.starts_with(&*wanted.digest))
         {
             Some(observed) => of_observed(item, observed, &now),

@@ -15,7 +15,7 @@ use kgents_engine::reflexes::{
     self, ComponentCache, ComponentCacheConfig, Deployed, ReflexConfig, ReflexEngine, Trigger,
 };
 use kgents_reflex_host::reflexes::{
-    FailedLoad, GuardedCalls, MissingCause, MissingGuard, Owner, Rule,
+    FailedLoad, GuardedCalls, LoadingRule, MissingCause, MissingGuard, Owner, Rule,
 };
 
 use crate::offload::{Connect, Offloaded};
@@ -119,8 +119,14 @@ impl Reflexes {
                 Err(problem) => drop(problems.insert(key.clone(), problem)),
             }
         }
+        // The calls of a guard that is being compiled wait, and are not refused at once.
+        let failure = |record: &Record| {
+            let latest = record.problem.as_ref();
+            let latest = latest.filter(|problem| problem.reason != Problem::BUILDING);
+            problems.get(&record.key).or(latest).cloned()
+        };
         let missing = records.iter().filter_map(|record| {
-            let problem = problems.get(&record.key).or(record.problem.as_ref())?;
+            let problem = &failure(record)?;
             self.missing_guard(record, problem, settings, &directory)
         });
         services
@@ -133,8 +139,9 @@ impl Reflexes {
             }
         }
         let own = settings.namespace.get();
-        let failed = records.iter().filter_map(|Record { key, problem, .. }| {
-            let problem = problems.get(key).or(problem.as_ref())?;
+        let failed = records.iter().filter_map(|record| {
+            let key = &record.key;
+            let problem = failure(record)?;
             Some(FailedLoad {
                 name: key.reflex_name(own).unwrap_or_else(|_| key.to_string()),
                 reason: format!("{key}: {}", problem.message),
@@ -143,11 +150,40 @@ impl Reflexes {
             })
         });
         services.reflexes.set_failed_loads(SOURCE, failed.collect());
+        // Last, so that a waiting call meets the new version or its placeholder.
+        let loading = records
+            .iter()
+            .filter_map(|record| self.loading_rule(record, settings, &directory));
+        services.reflexes.set_loading(SOURCE, loading.collect());
         problems
     }
 
-    /// The guard that a resource without an active version should define. A tenant's counts only
-    /// if it names an agent of that tenant.
+    /// Describes a resource whose latest version the controller is compiling.
+    fn loading_rule(
+        &self,
+        Record { key, problem, .. }: &Record,
+        settings: &Kubernetes,
+        directory: &Directory,
+    ) -> Option<LoadingRule> {
+        let problem = problem
+            .as_ref()
+            .filter(|it| it.reason == Problem::BUILDING)?;
+        let tenancy = Tenancy {
+            settings,
+            namespace: &key.namespace,
+        };
+        let calls = problem.spec.as_deref().and_then(GuardedCalls::of_spec);
+        let name = key.reflex_name(settings.namespace.get());
+        Some(LoadingRule {
+            name: name.unwrap_or_else(|_| key.to_string()),
+            file: key.to_string(),
+            calls: calls.and_then(|calls| confine(calls, tenancy, directory)),
+            has_active_version: self.active.contains_key(key),
+            is_of_tenant: tenancy.is_tenant(),
+        })
+    }
+
+    /// The guard that a resource without an active version should define.
     fn missing_guard(
         &self,
         record: &Record,
@@ -160,7 +196,7 @@ impl Reflexes {
             return None;
         }
         let loaded = good.as_ref().map(|good| self.load(key, good, settings));
-        let mut calls = match (loaded, &problem.spec) {
+        let calls = match (loaded, &problem.spec) {
             (Some(Ok((rule, _))), _) => GuardedCalls::of_manifest(rule.manifest())?,
             (_, Some(spec)) => GuardedCalls::of_spec(spec)?,
             (_, None) => GuardedCalls::all(),
@@ -169,13 +205,7 @@ impl Reflexes {
             settings,
             namespace: &key.namespace,
         };
-        tenancy
-            .check_agent("to", calls.to.as_deref(), directory)
-            .ok()?;
-        // A model may have the name of a tenant's agent.
-        if let Some(kinds) = calls.kinds.as_mut().filter(|_| tenancy.is_tenant()) {
-            kinds.retain(|kind| *kind != reflexes::CallKind::Models);
-        }
+        let calls = confine(calls, tenancy, directory)?;
         let name = key.reflex_name(settings.namespace.get());
         Some(MissingGuard {
             name: name.unwrap_or_else(|_| key.to_string()),
@@ -285,6 +315,22 @@ impl Reflexes {
                 .get_or_insert(Problem::new("RolledBack", message));
         }
     }
+}
+
+/// The calls that a namespace's guard may stop. A tenant's must name an agent of that tenant.
+fn confine(
+    mut calls: GuardedCalls,
+    tenancy: Tenancy<'_>,
+    directory: &Directory,
+) -> Option<GuardedCalls> {
+    tenancy
+        .check_agent("to", calls.to.as_deref(), directory)
+        .ok()?;
+    // A model may have the name of a tenant's agent.
+    if let Some(kinds) = calls.kinds.as_mut().filter(|_| tenancy.is_tenant()) {
+        kinds.retain(|kind| *kind != reflexes::CallKind::Models);
+    }
+    Some(calls)
 }
 
 fn cause(problem: &Problem) -> MissingCause {

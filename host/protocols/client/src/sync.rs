@@ -129,7 +129,7 @@ pub struct Problem {
     /// The cause and the fix.
     pub message: String,
     /// For a Reflex that was not compiled: the `mode`, `trigger` and `then` of its `spec`, which
-    /// decide which calls the nucleus refuses meanwhile.
+    /// decide which calls the nucleus holds or refuses meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<Box<Value>>,
 }
@@ -140,6 +140,8 @@ impl Problem {
     /// The reason for a resource that exceeds a tenant's permissions. If the controller reports it
     /// for an AgentCard, the last good version is withdrawn too.
     pub const FORBIDDEN: &str = "Forbidden";
+    /// The reason for a Reflex that the controller has seen and not compiled yet.
+    pub const BUILDING: &str = "Building";
 
     /// A problem with this reason.
     pub fn new(reason: &str, message: impl Into<String>) -> Self {

@@ -55,6 +55,15 @@ impl Interceptor for Reflexes {
         self.wait_for_loading(principal, call)
     }
 
+    fn wait_for_agent_rules<'a>(
+        &'a self,
+        principal: &'a Principal,
+        call: &'a Call,
+        agent: &'a str,
+    ) -> Option<futures_util::future::BoxFuture<'a, ()>> {
+        self.wait_for_tenant(principal, call, agent)
+    }
+
     /// Runs the matching reflexes in order before routing, until one denies the request.
     fn run_pre_route_rules(&self, intercepted: &InterceptedCall<'_>) -> Verdict {
         let request_filters = self.request_filters.load();

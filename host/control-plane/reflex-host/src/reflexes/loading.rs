@@ -11,6 +11,8 @@ use futures_util::future::BoxFuture;
 use kgents_engine::reflexes::CallKind;
 use kgents_ports::principal::Principal;
 use kgents_types::{Call, Operation, Target};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,20 +22,22 @@ use tokio::sync::Notify;
 const READ_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a call waits for a guard to be compiled: half of the usual timeout of MCP clients.
 const COMPILE_WAIT_MAX: Duration = Duration::from_secs(30);
-/// Sorts after the folder's own name, so that a failed guard keeps the name of its placeholder.
-const SOURCE: &str = "the mesh folder (loading)";
+/// Sorts after the other sources' names, so that a failed guard keeps the name of its placeholder.
+const SOURCE: &str = "the rules that are loading";
 
-/// A new or changed rule of the mesh folder that has neither loaded nor failed yet.
+/// A new or changed rule that has neither loaded nor failed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadingRule {
     /// The rule's name, or else its file.
     pub name: String,
-    /// Its file in the mesh folder.
+    /// Its file in the mesh folder, or its Kubernetes resource.
     pub file: String,
     /// The calls that wait for it; `None` if it is not a guard.
     pub calls: Option<GuardedCalls>,
     /// Whether an earlier version is in force.
     pub has_active_version: bool,
+    /// Whether it is a tenant's. `calls.to` must then be an agent of that tenant.
+    pub is_of_tenant: bool,
 }
 
 impl LoadingRule {
@@ -47,7 +51,7 @@ impl LoadingRule {
             calls: self.calls.clone().filter(|_| !self.has_active_version)?,
             reason: self.reason(),
             cause: MissingCause::Loading,
-            is_of_tenant: false,
+            is_of_tenant: self.is_of_tenant,
         })
     }
 }
@@ -58,6 +62,8 @@ pub(super) struct Loading {
     /// How many [`CallHold`]s were taken, and how many were dropped. They end in order.
     holds_taken: AtomicUsize,
     holds_ended: AtomicUsize,
+    by_source: Mutex<BTreeMap<String, Vec<LoadingRule>>>,
+    /// The rules of all sources.
     pub rules: ArcSwap<Vec<LoadingRule>>,
     changed: Notify,
 }
@@ -111,8 +117,11 @@ impl Reflexes {
         CallHold(Arc::clone(&self.loading))
     }
 
-    /// Replaces the rules that are being loaded. Blocks, and must not be called concurrently.
-    pub fn set_loading(&self, rules: Vec<LoadingRule>) {
+    /// Replaces the rules of `source`, such as the mesh folder, that are being loaded. Blocks.
+    pub fn set_loading(&self, source: &str, rules: Vec<LoadingRule>) {
+        let mut by_source = self.loading.by_source.lock();
+        by_source.insert(source.to_owned(), rules);
+        let rules: Vec<LoadingRule> = by_source.values().flatten().cloned().collect();
         let before = self.loading.rules.load_full();
         if *before == rules {
             return;
@@ -141,40 +150,71 @@ impl Reflexes {
             return None;
         }
         Some(Box::pin(async move {
-            let loading = &self.loading;
-            loading.wait_for_holds().await;
-            let is_guarded = || {
-                let rules = loading.rules.load();
-                let mut guarded = rules.iter().filter_map(|rule| rule.calls.as_ref());
-                guarded.any(|calls| self.may_reach(calls, principal, call))
-            };
-            if is_guarded() {
-                tracing::debug!("holding a call until its guard has loaded");
-                if !loading.wait_while(COMPILE_WAIT_MAX, is_guarded).await {
-                    tracing::debug!("a call has stopped waiting for its guard");
+            self.loading.wait_for_holds().await;
+            let may_reach = |rule: &LoadingRule, to: Option<&str>| match (to, &call.target) {
+                (Some(to), Target::Agent(named)) if to == named => true,
+                // It must not delay a call to another agent, so it holds this one once it is routed.
+                _ if rule.is_of_tenant => false,
+                (Some(to), Target::Agent(_)) => {
+                    self.request_filters.load().canary_sources.contains_key(to)
                 }
-            }
+                _ => true,
+            };
+            self.wait_for_guards(principal, call, may_reach).await;
         }))
     }
 
-    /// Whether a call that is not routed yet can turn out to be among `calls`.
-    fn may_reach(&self, calls: &GuardedCalls, principal: &Principal, call: &Call) -> bool {
-        let is_model_call = matches!(call.operation, Operation::Infer(_));
-        let is_of_kind = match &calls.kinds {
-            Some(kinds) => kinds
-                .iter()
-                .any(|kind| (*kind == CallKind::Models) == is_model_call),
-            None => !is_model_call,
-        };
-        let is_to = match (&calls.to, &call.target) {
-            (Some(to), Target::Agent(named)) => {
-                to == named || self.request_filters.load().canary_sources.contains_key(to)
-            }
-            _ => true,
-        };
-        let from = calls.from.as_deref();
-        is_of_kind && is_to && from.is_none_or(|from| from == principal.entity())
+    /// Returns the wait of a call that was routed to `agent`, for the guards of that agent's tenant.
+    pub(super) fn wait_for_tenant<'a>(
+        &'a self,
+        principal: &'a Principal,
+        call: &'a Call,
+        agent: &'a str,
+    ) -> Option<BoxFuture<'a, ()>> {
+        let has_waited = matches!(&call.target, Target::Agent(named) if named == agent);
+        if has_waited || self.loading.rules.load().is_empty() {
+            return None;
+        }
+        let reaches =
+            move |rule: &LoadingRule, to: Option<&str>| rule.is_of_tenant && to == Some(agent);
+        Some(Box::pin(self.wait_for_guards(principal, call, reaches)))
     }
+
+    /// Waits while a guard of this caller and kind of call loads, whose `to` the call `may_reach`.
+    async fn wait_for_guards(
+        &self,
+        principal: &Principal,
+        call: &Call,
+        may_reach: impl Fn(&LoadingRule, Option<&str>) -> bool,
+    ) {
+        let is_guarded = || {
+            self.loading.rules.load().iter().any(|rule| {
+                rule.calls.as_ref().is_some_and(|calls| {
+                    is_of_kind_and_caller(calls, principal, call)
+                        && may_reach(rule, calls.to.as_deref())
+                })
+            })
+        };
+        if is_guarded() {
+            tracing::debug!("holding a call until its guard has loaded");
+            if !self.loading.wait_while(COMPILE_WAIT_MAX, is_guarded).await {
+                tracing::debug!("a call has stopped waiting for its guard");
+            }
+        }
+    }
+}
+
+/// Whether a call is among `calls`, whatever its agent turns out to be.
+fn is_of_kind_and_caller(calls: &GuardedCalls, principal: &Principal, call: &Call) -> bool {
+    let is_model_call = matches!(call.operation, Operation::Infer(_));
+    let is_of_kind = match &calls.kinds {
+        Some(kinds) => kinds
+            .iter()
+            .any(|kind| (*kind == CallKind::Models) == is_model_call),
+        None => !is_model_call,
+    };
+    let from = calls.from.as_deref();
+    is_of_kind && from.is_none_or(|from| from == principal.entity())
 }
 
 /// Whether rules see a call. The admin API must answer while they load.

@@ -8,9 +8,9 @@ use kgents_config::folder::{self, RuleFile};
 use kgents_engine::checksummed::Digest;
 use kgents_reflex_host::reflexes::LoadingRule;
 
-use super::ReflexLoader;
 use super::files::{Files, name};
 use super::guards::{guarded_calls, manifest};
+use super::{ReflexLoader, SOURCE};
 
 /// The difference between the folder and the last reload.
 #[derive(Default)]
@@ -67,7 +67,7 @@ impl ReflexLoader {
         });
         pending.changed = changed.collect();
         pending.announcements += 1;
-        self.reflexes.set_loading(pending.rules());
+        self.reflexes.set_loading(SOURCE, pending.rules());
     }
 
     /// The value for [`Self::settle`], which a reload gets before it reads the folder.
@@ -81,7 +81,7 @@ impl ReflexLoader {
         pending
             .changed
             .retain(|(path, changed, _)| *path != file.path || digest(file) != Some(*changed));
-        self.reflexes.set_loading(pending.rules());
+        self.reflexes.set_loading(SOURCE, pending.rules());
     }
 
     /// Ends the wait for the files that a reload has `read`, and has loaded or reported as failed.
@@ -97,7 +97,7 @@ impl ReflexLoader {
         let loaded = loaded.collect();
         let mut pending = self.pending.lock();
         pending.settle(loaded, announcements);
-        self.reflexes.set_loading(pending.rules());
+        self.reflexes.set_loading(SOURCE, pending.rules());
     }
 
     /// Describes a changed file; `None` if its rule is in force already, as after a rename.
@@ -113,6 +113,7 @@ impl ReflexLoader {
             calls: guarded_calls(file, manifest.as_ref()),
             name,
             file: path,
+            is_of_tenant: false,
         })
     }
 }
@@ -132,6 +133,7 @@ mod tests {
             file: "reflexes/a.yaml".to_owned(),
             calls: None,
             has_active_version: false,
+            is_of_tenant: false,
         };
         let mut pending = Pending {
             changed: vec![(rule.file.clone().into(), Digest::of(b"a"), rule)],

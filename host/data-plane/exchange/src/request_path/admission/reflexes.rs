@@ -75,6 +75,12 @@ impl Reflexes<'_> {
         call: &Call,
     ) -> Result<Option<Box<Call>>, Refusal> {
         let target = context.action.target.clone();
+        if let Some(loading) = self
+            .interceptor
+            .wait_for_agent_rules(principal, call, &target)
+        {
+            loading.await;
+        }
         let skill = if self.interceptor.needs_skill(principal, call, &target) {
             Some(self.routed_skill(call, &target).await?)
         } else {
