@@ -32,7 +32,8 @@ clusterDomain: cluster.local
 # The settings of mesh.yaml, except `admin` and `kubernetes`, which the chart sets. `public_url`
 # defaults to the Service or the Ingress. Choose `cluster` before you install, since the audit log
 # is signed with it. `listen: "[::]:8420"` makes the nucleus, the controller and the sidecars listen
-# on IPv6.
+# on IPv6. Unless you set `delegation.enforce`, the chart turns it on and permits every pod
+# `act-alone`: a call for a user needs her permit too, and a pod's own call needs only the pod's.
 mesh:
   upstreams:
     # The non-public addresses at which the mesh may call agents. `private` covers the usual
@@ -49,8 +50,8 @@ budget:
   # counts against the account `mesh`. With `warnOnly: true`, exceeding the limits only raises an
   # alert.
   perUser: {}
-  # The budget of each other namespace. It also takes `window` and `cost`, which default to those of
-  # the account `mesh`.
+  # The budget of each other namespace. It also takes `window`, which defaults to that of the account
+  # `mesh`, and `cost`. Without `cost`, it pays from the cost limit of `mesh`, up to half of it.
   share:
     # The token limit of each other namespace.
     tokens: 1000000

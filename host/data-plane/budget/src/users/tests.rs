@@ -59,7 +59,16 @@ fn each_user_has_the_default_within_the_limit_of_the_mesh() {
     spend(&mut ledger, "ada", 550);
     let account = "users/ada".into();
     let micros = 20;
-    ledger.apply(Entry::Spend { account, micros }, 0).unwrap();
+    ledger
+        .apply(
+            Entry::Spend {
+                account,
+                micros,
+                user_accounts: Vec::new(),
+            },
+            0,
+        )
+        .unwrap();
     assert_eq!(free(&ledger, "ada", 0), (50, Some(30)));
     assert_eq!(free(&ledger, "bob", 0), (450, Some(50)));
     let refusals = [("ada", 51), ("bob", 451)].map(|(user, tokens)| {

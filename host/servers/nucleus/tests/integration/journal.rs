@@ -167,6 +167,7 @@ fn reservation(tokens: u64, account: &str) -> Reservation {
     Reservation {
         cost_micros: 0,
         namespace: None,
+        user_accounts: Vec::new(),
         account: account.into(),
         consumer: "ada".into(),
         tokens,

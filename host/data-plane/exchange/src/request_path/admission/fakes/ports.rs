@@ -213,6 +213,7 @@ impl Budget for FakeBudget {
             tokens: 500,
             cost_micros: 0,
             namespace: None,
+            user_accounts: Vec::new(),
         }
     }
 }
