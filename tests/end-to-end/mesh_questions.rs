@@ -138,11 +138,16 @@ fn a_question_about_an_agent_is_answered_by_the_mesh_and_not_by_that_agent() {
 }
 
 #[test]
-fn a_monthly_budget_without_a_parent_is_in_the_answers_and_the_status() {
-    let budget = "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata: {name: alice}\n\
-                  spec: {account: alice, tokens: 500, window: month}\n";
+fn monthly_budgets_are_in_the_status_and_a_separate_one_in_the_answers() {
+    let budgets = [("alice", "true"), ("bob", "false")].map(|(name, is_separate)| {
+        let spec = format!("tokens: 500, window: month, separate: {is_separate}");
+        (
+            format!("budgets/{name}.yaml"),
+            crate::governance::budget(name, &spec),
+        )
+    });
     let mesh = Mesh::with(Setup {
-        files: vec![("budgets/alice.yaml".to_owned(), budget.to_owned())],
+        files: budgets.into(),
         ..Setup::default()
     });
     let line = "alice (month): 0 of 500 tokens";
@@ -150,7 +155,8 @@ fn a_monthly_budget_without_a_parent_is_in_the_answers_and_the_status() {
         check(&mesh.client(), "b-gent", question, line);
     }
     let status = mesh.json(&["status"]);
-    assert_eq!(status["other_budgets"][0]["account"], "alice", "{status}");
+    let listed = [0, 1].map(|index| &status["other_budgets"][index]["account"]);
+    assert_eq!(listed, ["alice", "bob"], "{status}");
 }
 
 #[test]

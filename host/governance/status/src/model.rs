@@ -26,7 +26,7 @@ pub struct Status {
     pub routing: Option<Routing>,
     /// The daily budgets; absent if there are none.
     pub tokens: Option<Tokens>,
-    /// The budgets without a parent that are not daily, and so are not in `tokens`; fullest first.
+    /// The budgets that are not daily, and have no parent or are directly within `mesh`; fullest first.
     #[serde(default)]
     pub other_budgets: Vec<OtherBudget>,
     /// Proposal activity.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::context::{sentence, unavailable};
 use futures_util::future::join_all;
-use kgents_budget::Window;
+use kgents_budget::{MESH_ACCOUNT, Window};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
@@ -196,11 +196,16 @@ impl Statuses {
     }
 }
 
-/// The budgets whose window is not a day, fullest first.
+/// The budgets at the top, or directly within the mesh's, whose window is not a day; fullest first.
 fn other_budgets(budgets: &[BudgetView]) -> Vec<OtherBudget> {
     let mut others: Vec<_> = budgets
         .iter()
-        .filter(|view| view.window != Window::Day && view.parent.is_none())
+        .filter(|view| view.window != Window::Day)
+        .filter(|view| {
+            view.parent
+                .as_ref()
+                .is_none_or(|parent| parent == MESH_ACCOUNT)
+        })
         .map(|view| OtherBudget {
             account: view.account.clone(),
             window: view.window.name().to_owned(),
