@@ -93,8 +93,6 @@ impl Drop for StopOnDrop {
 #[derive(Debug, Default)]
 struct Allowed {
     forfeited: u64,
-    /// Tokens that were spent since a backup of the nucleus, and can be spent again.
-    forgotten: u64,
     /// Calls that were acknowledged between a backup and its restore, by the restored process.
     undone: HashSet<String>,
 }
@@ -181,7 +179,6 @@ fn through_random_faults_every_call_is_recorded_and_the_budget_holds() {
         });
         println!("SEED={seed}: {fault:?} {process:?} for {duration:?}");
         let acknowledged_before = load.acknowledged();
-        let used_before = real_use(&world);
         match fault {
             Fault::Pause => {
                 world.pause(process, true);
@@ -226,9 +223,6 @@ fn through_random_faults_every_call_is_recorded_and_the_budget_holds() {
         // Half of the faults meet a mesh that has not recovered from the last.
         if fault == Fault::Restore || random.bool() {
             until_all_serve(&load);
-        }
-        if (fault, process) == (Fault::Restore, Process::Nucleus) {
-            allowed.forgotten += real_use(&world) - used_before;
         }
     }
     until_all_serve(&load);
@@ -302,15 +296,12 @@ fn check_budget(world: &World, load: &Load, allowed: &Allowed, budget: u64) {
     let forfeited = sidecars_sum(world, "forfeitedTokens");
     let cut_off = load.cut_off.load(SeqCst);
     let figures = format!(
-        "budget {budget}, used {used}, charged {charged}, forfeited {forfeited} of at most {}, forgotten {}, {cut_off} calls cut off",
-        allowed.forfeited, allowed.forgotten
+        "budget {budget}, used {used}, charged {charged}, forfeited {forfeited} of at most {}, {cut_off} calls cut off",
+        allowed.forfeited
     );
     println!("{figures}");
-    assert!(
-        used <= budget + allowed.forgotten && charged <= budget,
-        "{figures}"
-    );
-    assert!(used <= charged + allowed.forgotten, "{figures}");
+    assert!(used <= budget && charged <= budget, "{figures}");
+    assert!(used <= charged, "{figures}");
     assert!(charged <= used + forfeited + cut_off * TOKENS, "{figures}");
     assert!(forfeited <= allowed.forfeited, "{figures}");
 }

@@ -195,12 +195,13 @@ impl Restore {
                 .unwrap_or_default(),
         );
         let expired_before = earlier.as_ref().map_or(0, |marker| marker.expired_before);
+        let repeated = pending.iter().filter(|_| !self.plan.undone.is_other_mesh);
         // The data folder has not run since a pending marker was written, so that one is the latest.
         let usage = earlier
             .iter()
             .flat_map(|marker| &marker.usage)
             .chain(&self.plan.usage)
-            .chain(pending.iter().flat_map(|marker| &marker.usage));
+            .chain(repeated.flat_map(|marker| &marker.usage));
         Ok(Marker {
             usage: usage.cloned().collect(),
             erased,
