@@ -1,4 +1,4 @@
-# What `memory: auto` means for each component. docs/benchmarks.md has the measurements.
+# What `memory: auto` means for each component. docs/internals/benchmark-results.md has the figures.
 gateway: { requests: 64Mi, limits: 1Gi }
 router: { requests: 64Mi, limits: 1Gi }
 policy: { requests: 96Mi, limits: 5Gi }
