@@ -290,5 +290,15 @@ fn a_public_issuers_user_gets_the_forbids_of_everyone_and_only_her_own_permits()
         let refused = user.say("/agents/vault", "hello");
         assert_ne!(outcome(&refused), "hello");
         assert_eq!(refused.text().contains("oauth.required_claims"), !is_member);
+
+        let _wiki = Relay::join(&mesh, "wiki");
+        let grant = ["access", "grant", "--group", "everyone", "--agent", "wiki"];
+        mesh.cli(&grant).ended(0);
+        let shown = mesh.json(&["access", "show", "--user", "oauth.7"]);
+        assert_eq!(
+            shown["access"].to_string().contains("wiki"),
+            is_member,
+            "{shown}"
+        );
     }
 }

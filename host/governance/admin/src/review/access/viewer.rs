@@ -7,7 +7,7 @@ use kgents_api_keys::Status;
 use kgents_directory::Agent;
 
 use kgents_kubernetes_api::login::ADMINS;
-use kgents_ports::principal::{HomeCluster, Principal};
+use kgents_ports::principal::{HomeCluster, PUBLIC_ACCOUNT, Principal};
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::Failure;
 use kgents_types::caller::{
@@ -183,6 +183,12 @@ impl Viewer {
                 let visitor = principal.in_groups(groups);
                 return Ok(visitor.with_home_cluster(HomeCluster { name, region }));
             }
+        }
+        if let Some(oauth) = &self.handles.oauth
+            && name.starts_with(&oauth.prefix)
+            && oauth.missing_restriction().is_some()
+        {
+            groups.push(format!("{}{PUBLIC_ACCOUNT}", oauth.prefix));
         }
         let keys = &self.handles.api_keys;
         Ok(keys.with_addresses(principal.in_groups(groups)))
