@@ -184,17 +184,18 @@ mod tests {
     }
 
     #[test]
-    fn the_init_templates_are_valid_and_equal_the_defaults_but_for_reservations() {
+    fn the_init_templates_are_valid_and_equal_the_defaults_but_for_reservations_and_enforcement() {
         let dir = tempfile::tempdir().unwrap();
         let files = templates::write(dir.path(), "ada", false).unwrap();
         assert_eq!(files.len(), 7);
         let content = folder::read(dir.path()).unwrap();
         assert_eq!(content, folder::built_in("ada").unwrap());
-        let estimating = MeshFile {
+        let mut expected = MeshFile {
             reservations: providers::Reservations::Estimate,
             ..MeshFile::default()
         };
-        assert_eq!(content.mesh, estimating);
+        expected.delegation.enforce = true;
+        assert_eq!(content.mesh, expected);
         assert_eq!(content.budgets[0].spec.tokens, 500_000_000);
         assert!(
             content.policies[0]

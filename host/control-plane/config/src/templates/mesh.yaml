@@ -1,6 +1,7 @@
 # `kgents schema mesh` prints the JSON Schema of this file, for editors.
 #
-# Mesh configuration. Every key below but `reservations` has its default value.
+# Mesh configuration. Every key below but `delegation.enforce` and `reservations` has
+# its default value.
 # `kgents schema mesh` prints the schema; `kgents check` validates this file.
 
 # SPIFFE trust domain of all identities: spiffe://mesh.local/agents/<name>.
