@@ -213,7 +213,7 @@ spec:
               parent:
                 description: |-
                   The account of another budget. Usage of this account also counts against the limits of that
-                  parent, and of the parent's own parents.
+                  parent, and of the parent's own parents. The default is `mesh`, or a tenant's share.
                 maxLength: 63
                 nullable: true
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -242,6 +242,10 @@ spec:
                 required:
                 - tokens
                 type: object
+              separate:
+                description: If true, the account has no parent, so the limits of
+                  `mesh` do not apply to it.
+                type: boolean
               timeZone:
                 description: The IANA time zone in which days, weeks and months begin;
                   UTC by default.

@@ -98,6 +98,9 @@ data:
   mesh.yaml: |
     {
       "admin": "0.0.0.0:8421",
+      "delegation": {
+        "enforce": true
+      },
       "kubernetes": {
         "domain": "cluster.local",
         "namespace": "kgents",
@@ -127,6 +130,10 @@ data:
     // A question is only ever routed to an agent that its caller may use.
     @id("everyone-asks")
     permit (principal in Group::"everyone", action == Action::"ask", resource);
+
+    // A pod may use its own permits in calls that it makes for no user.
+    @id("pods-act-alone")
+    permit (principal is Agent, action == Action::"act-alone", resource);
   reflexes.cedar: |
     // Least-privilege policies for the built-in reflexes (event-driven rules). A reflex
     // has no permissions until a policy names it, and grants to everyone do not apply to
@@ -760,7 +767,7 @@ spec:
         app.kubernetes.io/name: kgents
       annotations:
         # The other files are reloaded without a restart.
-        checksum/mesh: f9b8a6c638b634d894b9b4c9a97e71670aa30fd7f93b51a3b3ddf2dba0ccbf70
+        checksum/mesh: 689f0b982e54dc0fb13c78d0401f7fa4cb2ffd59a4f783e6e249c2b719bb8989
     spec:
       serviceAccountName: kgents
       enableServiceLinks: false
