@@ -19,6 +19,7 @@ use kgents_listener::http_handler::{Body, HttpHandler, respond_in_lines};
 use kgents_ports::activity::{Activity, until_idle};
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::delegation::Token;
+use kgents_ports::principal::Principal;
 use kgents_ports::{Answer, CallContext};
 use kgents_types::caller::{is_segment, nucleus_id};
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
@@ -348,10 +349,13 @@ pub async fn read_call(
     {
         return Err(kgents_codecs::ingress::too_large(bytes_max));
     }
+    let mut who = peer.who.clone();
     let hop = call.context.hop.take().map(|sent| {
         let mut hop = peers.verify(sent, peer.who.svid())?;
         // The exchange adds the caller itself.
-        hop.callers.pop();
+        if let Some(user) = hop.callers.pop().as_ref().and_then(Principal::former_user) {
+            who = who.clone().after_request_of(user);
+        }
         if hop.callers.is_empty() {
             hop.request = Default::default();
             hop.parent = None;
@@ -361,7 +365,12 @@ pub async fn read_call(
     let own_tasks = std::mem::take(&mut call.own_tasks);
     let (call, event) = call.decode(false);
     Ok(ReceivedCall {
-        peer: Peer { event, hop, ..peer },
+        peer: Peer {
+            who,
+            event,
+            hop,
+            ..peer
+        },
         call,
         own_tasks,
     })

@@ -111,6 +111,9 @@ pub struct Basis {
     pub cursor: Cursor,
     pub token: Option<String>,
     pub principal: Principal,
+    /// Whether the standby can read [`Verdict::ForLeader`], which those of 0.1.0 cannot.
+    #[serde(default)]
+    pub can_forward: bool,
 }
 
 /// A change of the leader's memory that other replicas must see before the call has ended.
@@ -184,6 +187,8 @@ pub enum Verdict {
     Accepted,
     /// The basis no longer holds. Nothing was changed.
     Stale,
+    /// Only the leader can serve the call. Nothing was changed.
+    ForLeader,
     /// The budget does not cover the reservation, or the record is lost.
     Failed(Failure),
 }

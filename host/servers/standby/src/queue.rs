@@ -67,6 +67,7 @@ impl Progress {
         let (next, result) = match verdict {
             Verdict::Accepted => (Stage::Recorded, Ok(())),
             Verdict::Stale => (Stage::Stale, Err(stopping())),
+            Verdict::ForLeader => (Stage::ForLeader, Err(stopping())),
             Verdict::Failed(failure) if failure.kind == FailureKind::BudgetExhausted => {
                 (Stage::Open, Err(failure))
             }
@@ -321,6 +322,7 @@ mod tests {
                 cursor: Default::default(),
                 token: None,
                 principal: Principal::anonymous("mesh.local"),
+                can_forward: true,
             },
             progress: watch::Sender::default(),
             _busy: watch::channel(()).1,
@@ -393,6 +395,7 @@ mod tests {
             (Some(failed(FailureKind::Unavailable)), Stage::Recorded),
             (Some(failed(FailureKind::BudgetExhausted)), Stage::ForLeader),
             (Some(Verdict::Stale), Stage::Stale),
+            (Some(Verdict::ForLeader), Stage::ForLeader),
         ] {
             let mut progress = Progress {
                 queued: 1,

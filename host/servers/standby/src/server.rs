@@ -150,6 +150,7 @@ impl Server {
             cursor: Cursor::default(),
             token: None,
             principal: Principal::anonymous(&parts.trust_domain),
+            can_forward: true,
         };
         // No leader accepts its basis.
         let unused = Arc::new(Attempt::new(
@@ -324,6 +325,7 @@ impl Server {
                         cursor: last.cursor?,
                         token: token.clone(),
                         principal,
+                        can_forward: true,
                     });
                 }
                 // The next leader may take no records at all.

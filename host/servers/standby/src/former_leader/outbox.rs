@@ -41,6 +41,7 @@ impl Outbox {
                 cursor: Cursor::default(),
                 token: None,
                 principal: Principal::anonymous(""),
+                can_forward: true,
             },
             progress: watch::Sender::new(Progress {
                 stage: Stage::Recorded,

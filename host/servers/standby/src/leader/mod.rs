@@ -262,6 +262,7 @@ impl Leader {
         let journal = &self.sources.journal;
         let catalog = &self.sources.exchange.catalog;
         let known = journal.known(&origin);
+        let can_forward = entry.basis.as_ref().is_some_and(|basis| basis.can_forward);
         let event = entry.record.as_ref().map(Record::event);
         // An earlier entry of this batch may have begun the call.
         let has_begun = |record: &Record| journal.is_open_at_standby(record.event());
@@ -331,7 +332,7 @@ impl Leader {
             (Known::Appended(position), _) => return Ok(position.map_or(pending, Pending::Record)),
             (_, None) => return Ok(pending),
             (_, Some(Record::Intent(intent, reserve))) => {
-                if let Some((caller, _)) = &reserve {
+                if let Some((caller, _)) = reserve.as_ref().filter(|_| can_forward) {
                     self.check_user_limit(caller, &intent.target)?;
                 }
                 // No limit applies to the call, but a later one may be a share of this traffic.
@@ -376,12 +377,7 @@ impl Leader {
             agent = target,
             "refusing a standby's call: its user has a limit"
         );
-        // A standby forwards a call that is refused in this way.
-        let message = "only the leader sends this user's calls to a sidecar";
-        Err(Verdict::Failed(Failure::new(
-            FailureKind::BudgetExhausted,
-            message,
-        )))
+        Err(Verdict::ForLeader)
     }
 
     /// Whether the original caller of a call has been charged for its agent's model calls.

@@ -151,8 +151,11 @@ fn check_lone_agent(authorizer: Authorizer<'_>, link: &Link<'_>) -> Result<(), R
     let remedy = if has_conditions {
         "permit it `act-alone` in a policy".to_owned()
     } else {
-        let granted = link.agent.map_or(Granted::Model, |_| Granted::Agent);
-        format!("run `{}`", grant_command(lone, granted, target))
+        let command = match link.agent {
+            Some(agent) => grant_command(lone, Granted::Agent, &agent.name),
+            None => grant_command(lone, Granted::Model, target.trim_start_matches("model:")),
+        };
+        format!("run `{command}`")
     };
     let failure = Failure::new(FailureKind::Denied, message).hint(format!(
         "have `{name}` pass on the `baggage` header of the call that it serves; for work of its own, \
