@@ -130,9 +130,11 @@ fn load(mesh: &mut Mesh, dump: &Dump, server: &Postgres) {
     fs::set_permissions(&script, Permissions::from_mode(0o644)).unwrap();
     server.sql(r"\include dump.sql");
     if dump.has_configuration {
-        // An invalid file holds back its subfolder, so the policies can only be the stored ones.
-        fs::remove_dir_all(mesh.dir().join("policies")).unwrap();
-        mesh.write("policies/invalid.cedar", "forbid (");
+        // An invalid file is not stored, so the policies can only be the stored ones.
+        fs::remove_file(mesh.dir().join("policies/checks.cedar")).unwrap();
+        for file in fs::read_dir(mesh.dir().join("policies")).unwrap() {
+            fs::write(file.unwrap().path(), "forbid (").unwrap();
+        }
     }
     mesh.up();
     mesh.terminate();

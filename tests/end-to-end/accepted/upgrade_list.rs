@@ -121,7 +121,8 @@ spec:
             ),
             (
                 "What agents spend for a user counts towards her limit",
-                "Budget `bob`",
+                // In Kubernetes, the folder does not show which names are those of agents.
+                "Budget `bob`, Budget `payroll`",
             ),
             (
                 "The chart turns on `delegation.enforce`",

@@ -136,13 +136,13 @@ fn status(mesh: &Mesh, id: &str) -> String {
 
 /// `interrupt` runs between the requests for approval and the cancellation.
 fn check_withdrawal(mesh: &mut Mesh, [planner, worker]: [&Relay; 2], interrupt: fn(&mut Mesh)) {
-    let [root, _, _] = ["ada", "bob", "ada"].map(|it| say(&mesh.client_of(it), "planner", "task"));
+    let [root, _, _] = ["ada", "amy", "ada"].map(|it| say(&mesh.client_of(it), "planner", "task"));
     let acting = |index| planner.client(&planner.baggage(index));
     say(&acting(0), "worker", "task");
     let below = hold(&worker.client(&worker.baggage(0)), "below");
     let [approved, joined] = ["approved", "joined"].map(|text| hold(&acting(0), text));
     mesh.cli(&["approvals", "approve", &approved]).ended(0);
-    let of_bob = hold(&acting(1), "below");
+    let of_amy = hold(&acting(1), "below");
     assert_eq!(hold(&acting(2), "joined"), joined);
 
     let mut reference = message("on");
@@ -158,7 +158,7 @@ fn check_withdrawal(mesh: &mut Mesh, [planner, worker]: [&Relay; 2], interrupt: 
         (statuses == ["cancelled"; 2]).then_some(())
     });
     assert_eq!(
-        [&of_bob, &joined].map(|id| status(mesh, id)),
+        [&of_amy, &joined].map(|id| status(mesh, id)),
         ["pending"; 2]
     );
 }

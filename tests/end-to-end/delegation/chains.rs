@@ -101,9 +101,9 @@ fn policies_see_the_user_its_groups_the_agents_between_and_the_first_data_class(
         when { context has data_class && context.data_class == "eu" };"#;
     let mesh = Mesh::with(setup("", policies));
     let _agents = agents(&mesh, ["planner", "helper", "payments", "abroad"]);
-    let token = mesh.token(&["--user", "bob", "--group", "finance"]);
+    let token = mesh.token(&["--user", "amy", "--group", "finance"]);
     let member = kgents_tests::Client::new(mesh.url(), Some(&token));
-    let other = mesh.client_of("bob");
+    let other = mesh.client_of("amy");
     let script = "call helper call payments paid";
     assert_eq!(say(&member, "planner", script), "paid");
     assert_eq!(say(&other, "planner", script), "DENIED");

@@ -28,7 +28,7 @@ const SETTINGS: [(&str, bool); 2] = [("delegation: {enforce: true}", true), ("",
 /// A model whose every call uses 10,000 tokens, for 0.10.
 fn provider() -> Scripted {
     Scripted::start(|_, reply| {
-        let usage = json!({"prompt_tokens": 10_000, "completion_tokens": 0});
+        let usage = json!({"prompt_tokens": 9_990, "completion_tokens": 10});
         reply.json(&json!({"choices": [{"message": {"content": "hi"}}], "usage": usage}));
     })
 }

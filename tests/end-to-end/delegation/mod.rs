@@ -24,12 +24,12 @@ use kgents_tests::{Answer, Client, Mesh, Setup};
 use serde_json::Value;
 
 /// Agents may use every agent and model, users all but `payments`, and
-/// `ada` that too.
+/// `ada` and `amy` that too.
 const POLICIES: &str = r#"
 @id("agents") permit (principal is Agent, action in [Action::"use", Action::"infer"], resource);
 @id("users") permit (principal is User, action in [Action::"use", Action::"infer"], resource);
 @id("payments") forbid (principal is User, action == Action::"invoke", resource == Agent::"payments")
-unless { principal == User::"ada" };
+unless { principal == User::"ada" || principal == User::"amy" };
 "#;
 
 /// A mesh with these lines of mesh.yaml, [`POLICIES`] and further `policies`.

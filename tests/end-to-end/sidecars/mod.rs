@@ -32,7 +32,7 @@ use kgents_tests::{Agent, Answer, Mesh, Setup, Sidecar, until};
 use serde_json::Value;
 
 const POLICY: &str = r#"
-@id("agents") permit (principal is Agent, action in [Action::"use", Action::"ask"], resource);
+@id("agents") permit (principal is Agent, action in [Action::"use", Action::"ask", Action::"act-alone"], resource);
 @id("reflexes") permit (principal is Reflex, action, resource);
 "#;
 

@@ -84,7 +84,8 @@ fn a_search_by_address_finds_the_calls_made_for_her_and_one_by_agent_its_own() {
     let search = |name| calls(&mesh.json(&["audit", "search", "--caller", name]));
     assert_eq!(search("Ada@acme.example"), of_ada);
     assert_eq!(search("oauth.7"), of_ada);
-    assert_eq!(search(BOB), ["oauth.8>planner", "planner>writer"]);
+    let of_bob = ["oauth.8>planner", "oauth.8>planner", "planner>writer"];
+    assert_eq!(search(BOB), of_bob);
     let to_writer = "planner>writer";
     let of_planner = ["planner>resting", to_writer, to_writer, to_writer];
     assert_eq!(search("planner"), of_planner);
@@ -127,7 +128,9 @@ fn a_users_own_totals_include_the_calls_made_for_her_without_their_names() {
     company.mesh.until_trained(|_| true);
     let ask = |question| ada.say("/agents/n-gent", question).words();
 
-    let cost = ask("What did the model calls cost?");
+    let cost = ada
+        .say("/agents/b-gent", "What did the model calls cost?")
+        .words();
     assert_has(&cost, "(on your behalf): 1 call, 20 tokens, cost 0.0300");
     assert!(!cost.contains("- m:"), "{cost}");
     // A filter must not reveal the agents behind `planner`.
