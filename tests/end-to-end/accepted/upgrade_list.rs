@@ -56,6 +56,20 @@ fn a_new_folder_lists_nothing_whatever_is_added_to_it() {
 }
 
 #[test]
+fn an_invalid_file_hides_no_step_silently() {
+    let files = [
+        ("policies/payroll.cedar", FORBID),
+        ("policies/draft.cedar", "forbid ("),
+    ];
+    let mesh = earlier_folder("anonymous: deny\n", &files);
+    let report = || mesh.cli(&["check", mesh.dir().to_str().unwrap()]).stdout;
+    let step = "A user's `forbid` applies through agents: policies/payroll.cedar";
+    assert!(report().contains(step), "{}", report());
+    mesh.write("budgets/bob.yaml", "");
+    assert!(report().contains("the upgrade steps cannot be listed"));
+}
+
+#[test]
 fn a_folder_that_no_change_affects_lists_nothing() {
     let policies = r#"
         // forbid User::"ada@example.com"

@@ -1,6 +1,6 @@
 // Authorization policies, in Cedar (https://docs.cedarpolicy.com). Everything is
 // denied unless a policy permits it, and a `forbid` always wins. The mesh reloads this
-// folder on every change. If a file is invalid, the last valid policies stay active.
+// folder on every change. An invalid file keeps its last valid version.
 //
 // This policy lets the local operator do everything. Without it, the built-in
 // `default-deny` applies.

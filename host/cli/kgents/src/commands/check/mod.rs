@@ -161,11 +161,11 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
         |folder| matches!(&found, Found::Running(run) if runtime::uses_folder(run, folder));
     let is_running = mesh.as_ref().is_some_and(is_served);
     let config = mesh.as_ref().map(|folder| &folder.config);
-    let reflex_findings = dir.map(|dir| {
-        let (mut found, invalid_files) = reflexes::in_folder(&dir, is_running);
-        found.extend(rules::warnings(&dir));
+    let reflex_findings = dir.as_deref().map(|dir| {
+        let (mut found, invalid_files) = reflexes::in_folder(dir, is_running);
+        found.extend(rules::warnings(dir));
         if !is_running {
-            found.extend(rules::before_start(&dir, &context.data_dir, config));
+            found.extend(rules::before_start(dir, &context.data_dir, config));
         }
         if found.iter().any(|finding| finding.level == Level::Fail) {
             found.retain(|finding| finding.level != Level::Ok);
@@ -207,8 +207,8 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
         findings.extend(files::state(&context.data_dir));
     }
     findings.extend(state.as_ref().map(trail::verify));
-    if let Some(config) = config {
-        findings.extend(upgrade::findings(context, config, &found, is_running).await);
+    if let Some(dir) = &dir {
+        findings.extend(upgrade::findings(context, dir, config, &found, is_running).await);
     }
     findings
 }

@@ -255,7 +255,7 @@ pub(super) fn ready(body: &str) -> Finding {
         remark => Finding::warn(
             "readiness",
             remark,
-            "fix the reported problem; until then the previous configuration stays active",
+            "fix the reported problem; until then its file keeps its last valid version",
         ),
     }
 }

@@ -19,6 +19,8 @@ pub(super) struct Link<'a> {
     target: &'a str,
     /// The target, unless it is a model.
     agent: Option<&'a Agent>,
+    /// The target's tool, if the call is for one.
+    tool: Option<&'a str>,
     /// The decision that permits the call.
     permit: Option<&'a PolicyDecision>,
 }
@@ -31,6 +33,7 @@ impl<'a> Link<'a> {
             presented: &context.caller.presented,
             target: &context.action.target,
             agent,
+            tool: context.action.tool.as_deref(),
             permit: context.decision.judgement.as_ref(),
         })
     }
@@ -152,7 +155,7 @@ fn check_lone_agent(authorizer: Authorizer<'_>, link: &Link<'_>) -> Result<(), R
         "permit it `act-alone` in a policy".to_owned()
     } else {
         let command = match link.agent {
-            Some(agent) => grant_command(lone, Granted::Agent, &agent.name),
+            Some(agent) => grant_command(lone, Granted::Agent(link.tool), &agent.name),
             None => grant_command(lone, Granted::Model, target.trim_start_matches("model:")),
         };
         format!("run `{command}`")

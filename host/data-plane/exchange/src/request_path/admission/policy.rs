@@ -40,9 +40,14 @@ impl Authorizer<'_> {
             [Action::List, action].map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
         let [list, decision] = self.evaluate(context, principal, requests)?;
         if !list.allowed {
-            return Err(unlisted(list, principal, &agent.name));
+            return Err(unlisted(context, list, principal, &agent.name));
         }
-        unless_denied(decision, principal, action, &agent.name)
+        if decision.allowed {
+            return Ok(decision);
+        }
+        let target = (agent.name.as_str(), context.action.tool.as_deref());
+        let failure = denied_tool(principal, action, target, Some(&decision));
+        Err(Refusal::new(decision, failure))
     }
 
     /// Returns the agent that `target` names, if the caller may list it.
@@ -61,7 +66,7 @@ impl Authorizer<'_> {
         let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
         match self.evaluate(context, principal, [request])? {
             [decision] if decision.allowed => Ok((Arc::clone(agent), decision)),
-            [decision] => Err(unlisted(decision, principal, name)),
+            [decision] => Err(unlisted(context, decision, principal, name)),
         }
     }
 
@@ -96,11 +101,17 @@ impl Authorizer<'_> {
 
 /// Refuses a caller that may not list `agent`, which it then takes for unknown. An agent that is refused
 /// only for its user knows the target, and learns the reason.
-fn unlisted(decision: PolicyDecision, principal: &Principal, agent: &str) -> Refusal {
+fn unlisted(
+    context: &AuditContext,
+    decision: PolicyDecision,
+    principal: &Principal,
+    agent: &str,
+) -> Refusal {
     if !decision.denies_origin {
         return Refusal::hiding(decision, agent);
     }
-    let mut failure = denied(principal, Action::List, agent, Some(&decision));
+    let target = (agent, context.action.tool.as_deref());
+    let mut failure = denied_tool(principal, Action::List, target, Some(&decision));
     let user = denied_caller(principal, Some(&decision));
     failure.message = format!("{user} may not use `{agent}`");
     Refusal::new(decision, failure)
@@ -108,26 +119,26 @@ fn unlisted(decision: PolicyDecision, principal: &Principal, agent: &str) -> Ref
 
 /// The kind of target that a grant opens.
 #[derive(Clone, Copy)]
-pub(crate) enum Granted {
-    Agent,
+pub(crate) enum Granted<'a> {
+    /// An agent, or only this tool of it.
+    Agent(Option<&'a str>),
     Model,
 }
 
 /// The command that gives `caller` access to `target`.
-pub(crate) fn grant_command(caller: &Principal, granted: Granted, target: &str) -> String {
+pub(crate) fn grant_command(caller: &Principal, granted: Granted<'_>, target: &str) -> String {
     let caller = match (caller.home_cluster(), caller.kind()) {
         (Some(home), _) => format!("--group cluster.{}", home.name),
         (None, PrincipalKind::Agent) => format!("--calling-agent {}", shell_word(caller.name())),
         (None, _) => format!("--user {}", shell_word(&caller.display_name())),
     };
-    let option = match granted {
-        Granted::Agent => "--agent",
-        Granted::Model => "--model",
+    let target = shell_word(target);
+    let target = match granted {
+        Granted::Agent(None) => format!("--agent {target}"),
+        Granted::Agent(Some(tool)) => format!("--agent {target} --tools {}", shell_word(tool)),
+        Granted::Model => format!("--model {target}"),
     };
-    format!(
-        "kgents access grant {caller} {option} {}",
-        shell_word(target)
-    )
+    format!("kgents access grant {caller} {target}")
 }
 
 /// Returns a decision that allows, and turns any other into a refusal.
@@ -151,6 +162,16 @@ pub fn denied(
     resource_name: &str,
     decision: Option<&PolicyDecision>,
 ) -> Failure {
+    denied_tool(principal, action, (resource_name, None), decision)
+}
+
+/// Like [`denied`]. If the call is for one tool of the resource, the hint advises a grant of only that.
+fn denied_tool(
+    principal: &Principal,
+    action: Action,
+    (resource_name, tool): (&str, Option<&str>),
+    decision: Option<&PolicyDecision>,
+) -> Failure {
     let message = format!(
         "{} may not {} `{resource_name}`",
         denied_caller(principal, decision),
@@ -167,7 +188,7 @@ pub fn denied(
         return failure.hint(hint);
     }
     let granted = match action {
-        Action::List | Action::Route | Action::Invoke => Granted::Agent,
+        Action::List | Action::Route | Action::Invoke => Granted::Agent(tool),
         Action::Infer => Granted::Model,
         _ => return failure.hint("add a policy in policies/ that permits it"),
     };
@@ -231,6 +252,18 @@ mod tests {
         assert_eq!(
             refusal.failure.message,
             "`ada@example.com` may not invoke `helper`"
+        );
+    }
+
+    #[test]
+    fn the_refusal_of_a_tool_advises_a_grant_of_only_that_tool() {
+        let user = Principal::parse("spiffe://home/users/fay_40example.com", "home").unwrap();
+        let target = ("notes", Some("read"));
+        let failure = denied_tool(&user, Action::List, target, Some(&PolicyDecision::none()));
+        let command = "`kgents access grant --user fay@example.com --agent notes --tools read`";
+        assert!(
+            failure.hint.as_ref().unwrap().ends_with(command),
+            "{failure:?}"
         );
     }
 

@@ -62,7 +62,8 @@ impl Interaction {
             return failure;
         };
         if principal.kind() == PrincipalKind::Agent && principal.home_cluster().is_none() {
-            let command = grant_command(principal, Granted::Agent, &self.context.action.target);
+            let granted = Granted::Agent(self.context.action.tool.as_deref());
+            let command = grant_command(principal, granted, &self.context.action.target);
             failure = failure.hint(format!(
                 "if that agent exists, the caller needs a grant: an operator can run `{command}`"
             ));

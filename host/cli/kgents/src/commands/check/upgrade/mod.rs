@@ -46,16 +46,15 @@ struct StoredAgents {
     cardless: Vec<String>,
 }
 
-/// One warning for each step that concerns the folder. `is_running` says that a mesh runs on it.
+/// One warning for each step that concerns the folder `dir`. `config` is its content, unless a file is
+/// invalid. `is_running` says that a mesh runs on it.
 pub async fn findings(
     context: &Context,
-    config: &Config,
+    dir: &Path,
+    config: Option<&Config>,
     found: &Found,
     is_running: bool,
 ) -> Vec<Finding> {
-    let Some(dir) = config.mesh_dir.as_deref() else {
-        return Vec::new();
-    };
     let last_dir = kgents_backup::last_mesh_folder(&context.data_dir);
     let has_run = is_same(last_dir.as_deref(), Some(dir));
     // Only this release's `kgents init` writes an id.
@@ -64,6 +63,14 @@ pub async fn findings(
     if is_new || is_same(upgraded.as_deref(), Some(dir)) {
         return Vec::new();
     }
+    let Some(config) = config else {
+        let message = "the upgrade steps cannot be listed while a file is invalid".to_owned();
+        return vec![Finding::warn(
+            SUBJECT,
+            message,
+            "fix the file, and check again",
+        )];
+    };
 
     let stored = if is_running {
         ask_mesh(context).await
@@ -78,10 +85,16 @@ pub async fn findings(
         Finding::warn(SUBJECT, message, "read the upgrade steps in CHANGELOG.md")
     });
     // Other checks report the files that cannot be read or parsed.
-    let split = |decider: kgents_engine::Policy| decider.split(&up::sources(&config.policies)).ok();
+    let split = |decider: kgents_engine::Policy| {
+        let sources = up::sources(&config.policies);
+        let valid = sources
+            .chunks(1)
+            .filter_map(|source| decider.split(source).ok());
+        valid.flatten().collect()
+    };
     let facts = Facts {
         config,
-        policies: up::policy().ok().and_then(split).unwrap_or_default(),
+        policies: up::policy().map(split).unwrap_or_default(),
         reflexes: folder::read_rules(dir).unwrap_or_default(),
         stored: stored.unwrap_or_default(),
     };

@@ -28,7 +28,7 @@ pub(super) const STEPS: [Step; 13] = [
     },
     Step {
         title: "What agents spend for a user counts towards her limit",
-        advice: "raise users' limits by what their agents spend",
+        advice: "raise users' limits by what their agents spend, and under a cost limit give the agents' models prices",
         affected: limits_of_users,
     },
     Step {
