@@ -100,6 +100,11 @@ fn the_default_budget_follows_its_configuration_and_outlasts_keys_and_a_kill() {
     write(&mesh, ("lead", own), &ada, json!(9000));
     assert!(spend(&ada, 2000));
     assert_eq!(spending(&ada)["account"], "lead");
+    assert_eq!(
+        spending(&ada)["tokens"],
+        3500,
+        "with her usage under the default"
+    );
     let shown = mesh.json(&["budget", "show", "Ada@example.com"]);
     assert_eq!(shown["account"], "lead");
     until_alerts(&ada, &[]);
@@ -261,8 +266,8 @@ fn a_forecast_is_for_the_end_of_the_budgets_own_window() {
 }
 
 #[test]
-fn an_agent_spends_the_users_default_if_the_original_caller_pays() {
-    for (charge, expected) in [("caller", 0), ("origin", 400)] {
+fn what_an_agent_spends_for_a_user_counts_towards_her_default() {
+    for charge in ["caller", "origin"] {
         let provider = Scripted::start(generate);
         let agent = Agent::start();
         let mut setup = setup(&provider, &spec("{tokens: 1000}"));
@@ -272,7 +277,7 @@ fn an_agent_spends_the_users_default_if_the_original_caller_pays() {
         let _planner = Relay::join(&mesh, "planner");
         let ada = mesh.client_of("ada");
         ada.say("/agents/planner", "call parrot use 400");
-        assert_eq!(spending(&ada)["tokens"], expected, "{charge}");
+        assert_eq!(spending(&ada)["tokens"], 400, "{charge}");
         assert_eq!(mesh.json(&["budget", "show", "mesh"])["used"], 400);
     }
 }

@@ -94,12 +94,17 @@ impl Ledger {
             };
         }
         self.payers.clear();
+        let mut added = BTreeSet::new();
         for budget in budgets {
+            if !self.accounts.contains_key(&budget.account) {
+                added.insert(budget.account.as_str());
+            }
             self.grant(budget, now_ms);
             if let Some(user) = &budget.terms.user {
                 self.add_payer(user, &budget.account);
             }
         }
+        self.carry_default_usage(&added, now_ms);
         // No window is advanced here, since records of an earlier one may be replayed next.
         self.accounts.retain(|_, account| {
             let mut current = account.clone();

@@ -1,7 +1,7 @@
 //! Merges the usage of a later ledger into one that was restored from a backup.
 
 use crate::users::Usage;
-use crate::{Budget, Ledger};
+use crate::{Budget, Ledger, MESH_ACCOUNT};
 
 impl Ledger {
     /// The same ledger under the configuration of `other`.
@@ -19,6 +19,16 @@ impl Ledger {
         ledger.configure(&budgets.collect::<Vec<_>>(), now_ms);
         ledger.payers.clone_from(&other.payers);
         ledger
+    }
+
+    /// The same ledger, in which the mesh's account counts the others. A checkpoint from before a mesh's
+    /// first call has no budgets.
+    #[must_use]
+    pub fn with_mesh_account(mut self) -> Self {
+        if self.accounts.is_empty() {
+            self.entry(MESH_ACCOUNT, 0).grant(Some(0));
+        }
+        self
     }
 
     /// Raises the usage and the allocations of each account to those in `later`, which must have the

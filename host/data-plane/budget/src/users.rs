@@ -4,6 +4,7 @@
 //! account, and from four counters in that account. It therefore always has the current limit, and
 //! the window of the mesh's account.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kgents_ports::principal::{AddressProof, Principal};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::hierarchy::Role;
-use crate::{Account, Error, Ledger, MESH_ACCOUNT, Terms};
+use crate::{Account, CONSUMERS_MAX, Error, Ledger, MESH_ACCOUNT, Terms};
 
 /// The most users with a default budget in one window: about 3 MB of memory. Further ones are refused.
 pub const USERS_MAX: usize = 50_000;
@@ -93,6 +94,28 @@ impl Ledger {
                 .find_map(|key| self.payers.get(key).map(String::as_str))
         };
         assigned.or_else(by_address).or(is_named.then_some(user))
+    }
+
+    /// Starts each of the `added` accounts with what its user has spent under the default, so that a
+    /// new budget frees nothing. A shorter window than the mesh's cannot tell its part, and starts unused.
+    pub(super) fn carry_default_usage(&mut self, added: &BTreeSet<&str>, now_ms: u64) {
+        let mesh = self.per_user().map(|(mesh, _)| mesh);
+        let Some(mesh) = mesh.filter(|mesh| !added.is_empty() && !mesh.resets_at(now_ms)) else {
+            return;
+        };
+        let window = mesh.window;
+        let users = Arc::clone(&mesh.users);
+        for (user, usage) in users.iter() {
+            let Some(name) = self.own_account(user).and_then(|name| added.get(name)) else {
+                continue;
+            };
+            let account = self.entry(name, now_ms);
+            if !account.window.is_shorter_than(window) {
+                let (tokens, cost_micros) = usage.spent;
+                account.charge(user, tokens, CONSUMERS_MAX);
+                account.cost_spent = account.cost_spent.saturating_add(cost_micros);
+            }
+        }
     }
 
     fn per_user(&self) -> Option<(&Account, PerUser)> {

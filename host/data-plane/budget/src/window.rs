@@ -34,6 +34,18 @@ pub fn is_time_zone(name: &str) -> bool {
 }
 
 impl Window {
+    /// Whether it resets more often than `other`.
+    pub(crate) fn is_shorter_than(self, other: Self) -> bool {
+        let rank = |window| match window {
+            Self::Hour => 0,
+            Self::Day => 1,
+            Self::Week => 2,
+            Self::Month => 3,
+            Self::Total => 4,
+        };
+        rank(self) < rank(other)
+    }
+
     /// Its name in budgets and answers.
     pub const fn name(self) -> &'static str {
         match self {

@@ -82,7 +82,7 @@ impl LaterUsage {
         records: impl Iterator<Item = (LogPosition, Record)>,
     ) -> Self {
         let mut state = JournalState {
-            ledger: checkpoint.ledger,
+            ledger: checkpoint.ledger.with_mesh_account(),
             open: checkpoint.open.into_iter().collect(),
             sidecars: checkpoint.sidecars,
             advances: checkpoint.advances,
