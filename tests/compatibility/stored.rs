@@ -77,10 +77,19 @@ fn check_release(release: &Path, expected: &Expected, source: Source) {
         assert!(bytes.starts_with(&ZSTD_MAGIC));
     }
     let report = verify_audit(&mesh, expected);
-    assert_eq!(report["events"], expected.audit.events, "{report}");
-    assert_eq!(report["head"]["root"], expected.audit.root, "{report}");
     let old_events = mesh.trail();
-    assert_eq!(old_events.len(), expected.audit.events);
+    assert_eq!(report["events"], old_events.len(), "{report}");
+    let added = &old_events[expected.audit.events..];
+    if matches!(source, Source::Dump(..)) && !expected.replaced_deciders.is_empty() {
+        // A mesh has run on the dump, and each start records its replaced deciders.
+        assert_eq!(
+            distinct(added, "/spec/action/type"),
+            ["DECIDER_CHANGE"].into()
+        );
+    } else {
+        assert_eq!(added, [] as [Value; 0]);
+        assert_eq!(report["head"]["root"], expected.audit.root, "{report}");
+    }
 
     mesh.up();
     check_state(&mesh, expected, source);

@@ -132,12 +132,7 @@ fn a_duplicate_id_is_the_fault_of_the_file_that_takes_it() {
     // The last valid version of an invalid file gives up an id that has moved.
     mesh.write("policies/ban.cedar", TYPO);
     mesh.write("policies/z.cedar", &named("ban", forbid("bob")));
-    until("both forbids", || {
-        mesh.page("/policies")
-            .text()
-            .contains("ban-kept-1")
-            .then_some(())
-    });
+    until_problem(&mesh, "ban-kept-1");
     assert_eq!(allowed(&mesh), [false; 3]);
 }
 

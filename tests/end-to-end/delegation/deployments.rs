@@ -3,11 +3,11 @@
 use kgents_tests::process::free_address;
 use kgents_tests::relay::Relay;
 use kgents_tests::scripted::Scripted;
-use kgents_tests::{Client, Mesh, Postgres, Setup, until};
+use kgents_tests::{Client, Mesh, Postgres, Setup, Sidecar, until};
 use serde_json::json;
 
 use super::budgets::used;
-use super::sidecars::pods;
+use super::sidecars::until_cards;
 use super::{say, standbys};
 use crate::federation::{self, until_health};
 use crate::governance::budget;
@@ -58,6 +58,18 @@ fn local() -> Setup {
         yaml: "upstreams: {allow: [loopback]}".into(),
         ..Setup::default()
     }
+}
+
+/// Starts agents whose cards the operator adds, each behind a sidecar.
+fn added_with_sidecars<const N: usize>(mesh: &Mesh, names: [&str; N]) -> [(Relay, Sidecar); N] {
+    let pods = names.map(|name| {
+        let agent = Relay::join(mesh, name);
+        let sidecar = Sidecar::join(mesh, name, Some(agent.url()));
+        agent.connect(sidecar.url(), None);
+        (agent, sidecar)
+    });
+    until_cards(&pods, &names);
+    pods
 }
 
 /// Users call `assistant`, which calls `helper`.
@@ -197,7 +209,7 @@ fn a_users_rights_and_limits_hold_between_sidecars() {
     for (delegation, is_enforced) in SETTINGS {
         let provider = provider();
         let mesh = Mesh::with(configure(local(), delegation, &provider));
-        let _pods = pods(&mesh, AGENTS);
+        let _pods = added_with_sidecars(&mesh, AGENTS);
         Deployment::of(&mesh, is_enforced).check();
     }
 }
@@ -217,7 +229,7 @@ fn a_users_rights_and_limits_hold_at_a_standby() {
             })
         });
         // A standby could give these two a chain that their direct calls do not charge.
-        let _pods = pods(&leader, ["assistant", "helper"]);
+        let _pods = added_with_sidecars(&leader, ["assistant", "helper"]);
         let _agents = ["payroll", "archive", "payments"].map(|name| Relay::join(&leader, name));
         standbys::user(&leader, "ada@example.com", &standby);
         let deployment = Deployment {

@@ -13,7 +13,13 @@ use super::{say, setup};
 /// Starts agents that can all call each other directly.
 pub fn pods<const N: usize>(mesh: &Mesh, names: [&str; N]) -> [(Relay, Sidecar); N] {
     let pods = names.map(|name| Relay::behind_sidecar(mesh, name));
-    for (_, sidecar) in &pods {
+    until_cards(&pods, &names);
+    pods
+}
+
+/// Waits until each sidecar has the cards of these agents.
+pub fn until_cards(pods: &[(Relay, Sidecar)], names: &[&str]) {
+    for (_, sidecar) in pods {
         for name in names {
             let card = format!("/agents/{name}/.well-known/agent-card.json");
             until("the card", || {
@@ -21,7 +27,6 @@ pub fn pods<const N: usize>(mesh: &Mesh, names: [&str; N]) -> [(Relay, Sidecar);
             });
         }
     }
-    pods
 }
 
 #[test]

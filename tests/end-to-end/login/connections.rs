@@ -259,8 +259,8 @@ fn the_connection_of_a_user_who_lost_her_permission_lists_no_tools() {
 
 #[test]
 fn an_agent_uses_the_connection_of_the_user_that_it_acts_for() {
-    let hidden =
-        r#"@id("hidden") forbid (principal == User::"bob", action, resource == Agent::"tickets");"#;
+    let hidden = r#"@id("hidden") forbid (principal == User::"bob", action in Action::"use", resource == Agent::"tickets")
+        unless { context has via };"#;
     let hosted = Hosted::start();
     let mesh = Mesh::with(setup("", hidden));
     add(&mesh, &hosted.url(), &[]);

@@ -294,11 +294,10 @@ fn a_public_issuers_user_gets_the_forbids_of_everyone_and_only_her_own_permits()
         let _wiki = Relay::join(&mesh, "wiki");
         let grant = ["access", "grant", "--group", "everyone", "--agent", "wiki"];
         mesh.cli(&grant).ended(0);
-        let shown = mesh.json(&["access", "show", "--user", "oauth.7"]);
-        assert_eq!(
-            shown["access"].to_string().contains("wiki"),
-            is_member,
-            "{shown}"
-        );
+        std::fs::remove_file(mesh.dir().join("policies/all.cedar")).unwrap();
+        until("the report without the permit for all users", || {
+            let shown = mesh.json(&["access", "show", "--user", "oauth.7"])["access"].to_string();
+            (!shown.contains("echo") && shown.contains("wiki") == is_member).then_some(())
+        });
     }
 }

@@ -287,7 +287,8 @@ fn changed_policies_and_request_reflexes_reach_sidecars() {
 #[test]
 fn a_folder_rule_denies_in_sidecars_without_a_policy() {
     let mut setup = setup("");
-    let agents = r#"permit (principal is Agent, action in Action::"use", resource);"#;
+    let agents =
+        r#"permit (principal is Agent, action in [Action::"use", Action::"act-alone"], resource);"#;
     let spec = "  trigger: { request: { to: parrot } }\n  when: request.text == \"secret\"\n  then: [{ deny: { reason: no secrets } }]\n";
     setup.files = vec![
         ("policies/agents.cedar".to_owned(), agents.to_owned()),

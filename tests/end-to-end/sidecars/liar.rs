@@ -144,7 +144,11 @@ fn a_caller_that_reports_nothing_is_charged_and_stopped_at_every_callee() {
     assert_eq!(arrivals(&other_agent, "too much"), 0);
 
     assert_eq!(used(&pair.mesh, "bot"), 1200);
-    assert_eq!(used(&pair.mesh, "mesh"), 0);
+    assert_eq!(
+        used(&pair.mesh, "mesh"),
+        1200,
+        "its budget is within the mesh's"
+    );
     event_of(&pair.say("use 10"));
     until_used(&pair.mesh, "planner", 10);
 }

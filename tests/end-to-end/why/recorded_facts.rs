@@ -207,7 +207,10 @@ fn used_today_counts_every_budget_also_after_a_restart() {
     let provider = Scripted::start(generate);
     let mut setup = serving(&[&provider], "tokens: 1100");
     for (user, window) in [("sam", "month"), ("kim", "hour")] {
-        let text = budget(user, &format!("tokens: 100000, window: {window}"));
+        let text = budget(
+            user,
+            &format!("tokens: 100000, window: {window}, separate: true"),
+        );
         setup.files.push((format!("budgets/{user}.yaml"), text));
     }
     let mut mesh = Mesh::with(setup);

@@ -14,7 +14,7 @@ use crate::governance::assert_has;
 
 const LAST_WORDS: &str = "no row for Sam Example in ledger 7";
 const HIDDEN: &str = r#"@id("secret") forbid (principal is User, action in Action::"use", resource == Agent::"vault")
-unless { principal == User::"tester" };"#;
+unless { principal == User::"tester" || context has via };"#;
 
 fn event_of(answer: &Answer) -> String {
     answer.header("kgents-event").unwrap().to_owned()

@@ -5,8 +5,10 @@ permit (principal is Agent, action in [Action::"use", Action::"infer"], resource
 
 // The visitor may use both agents and the model, but not `payments`.
 @id("visitor-agents")
-permit (principal == User::"visitor", action in [Action::"use"], resource)
-when { resource == Agent::"planner" || resource == Agent::"clerk" };
+permit (principal == User::"visitor", action in [Action::"use"], resource == Agent::"planner");
+
+@id("visitor-clerk")
+permit (principal == User::"visitor", action in [Action::"use"], resource == Agent::"clerk");
 
 @id("visitor-models")
 permit (principal == User::"visitor", action == Action::"infer", resource);
