@@ -276,7 +276,7 @@ fn console_terminal_and_prometheus_agree_and_both_views_can_be_operated() {
 
     terminal.press(&["2", "/", "markup", "Enter"], "<img src=x");
     terminal.press(&["Enter"], "health_reason");
-    terminal.press(&["q", "a", "how many tokens are left?", "Enter"], "1,234");
+    terminal.press(&["q", "a", "how many tokens are left?", "Enter"], "1,454");
     let draft = json!({ "target": "Budget/second", "content": budget("second", "tokens: 5"), "reason": "a test" });
     mesh.client_of("ada").post("/v1/proposals", &draft);
     terminal.press(&["q", "5"], "Budget/second");

@@ -96,7 +96,7 @@ fn the_default_budget_follows_its_configuration_and_outlasts_keys_and_a_kill() {
 
     write(&mesh, ("mesh", &spec("{tokens: 1500}")), &ada, json!(1500));
     assert!(spend(&ada, 500) && !spend(&ada, 1));
-    let own = "tokens: 9000, user: ada@example.com";
+    let own = "tokens: 9000, window: total, user: ada@example.com";
     write(&mesh, ("lead", own), &ada, json!(9000));
     assert!(spend(&ada, 2000));
     assert_eq!(spending(&ada)["account"], "lead");
