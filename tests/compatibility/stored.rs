@@ -81,11 +81,10 @@ fn check_release(release: &Path, expected: &Expected, source: Source) {
     assert_eq!(report["events"], old_events.len(), "{report}");
     let added = &old_events[expected.audit.events..];
     if matches!(source, Source::Dump(..)) && !expected.replaced_deciders.is_empty() {
-        // A mesh has run on the dump, and each start records its replaced deciders.
-        assert_eq!(
-            distinct(added, "/spec/action/type"),
-            ["DECIDER_CHANGE"].into()
-        );
+        // A mesh has run on the dump. It records its replaced deciders, and seals the old segment.
+        let mut kinds = distinct(added, "/spec/action/type");
+        kinds.remove("SEAL");
+        assert_eq!(kinds, ["DECIDER_CHANGE"].into());
     } else {
         assert_eq!(added, [] as [Value; 0]);
         assert_eq!(report["head"]["root"], expected.audit.root, "{report}");

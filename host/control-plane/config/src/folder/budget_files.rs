@@ -82,7 +82,7 @@ impl BudgetFiles {
 mod tests {
     use super::*;
 
-    /// `a=x:5 b=y:typo` has the account `x` with 5 tokens in the file `a`, and an invalid file `b`.
+    /// `a=x:5 b=w:typo` has the account `x` with 5 tokens in the file `a`, and an invalid file `b`.
     fn files(words: &str) -> BudgetFiles {
         let file = |word: &str| {
             let (path, budget) = word.split_once('=').unwrap();
@@ -99,13 +99,13 @@ mod tests {
     #[test]
     fn a_lowered_budget_applies_beside_an_invalid_file_and_no_limit_is_lost() {
         for (latest, expected) in [
-            ("b=x:1 c=y:typo", "b=x:1 c=y:9"),
-            ("b=x:1 c=y:9 d=z:typo", "b=x:1 c=y:9"),
-            ("a=x:7 b=x:1 c=y:9", "b=x:1 c=y:9"),
-            ("c=y:2 d=x:typo", "b=x:9 c=y:2"),
-            ("c=y:typo d=x:1", "c=y:9 d=x:1"),
+            ("b=x:1 c=w:typo", "b=x:1 c=w:9"),
+            ("b=x:1 c=w:9 d=z:typo", "b=x:1 c=w:9"),
+            ("a=x:7 b=x:1 c=w:9", "b=x:1 c=w:9"),
+            ("c=w:2 d=x:typo", "b=x:9 c=w:2"),
+            ("c=w:typo d=x:1", "c=w:9 d=x:1"),
         ] {
-            let applied = files("b=x:9 c=y:9").with_valid_edits(&files(latest));
+            let applied = files("b=x:9 c=w:9").with_valid_edits(&files(latest));
             assert_eq!(applied.0, files(expected).0, "{latest}");
         }
     }
