@@ -248,6 +248,7 @@ async fn a_tenants_policy_reaches_only_the_accounts_that_it_owns() {
         window: Window::Total,
         terms: kgents_budget::Terms {
             owner: owner.map(Into::into),
+            is_separate: account == "secret",
             ..Default::default()
         },
     };

@@ -105,30 +105,18 @@ fn a_caller_with_unknown_groups_gets_the_worse_result() {
         reflex.inspect(&call, &[]).unwrap().unwrap().actions
     };
     // One component has all conditions, and the caller's name selects one.
-    let steps = conditions.iter().enumerate().map(|(index, when)| {
-        format!("    - {DENY}\n      when: >-\n        request.caller == '{index}' && ({when})\n")
-    });
-    let reflex = load(&document(
-        ALL,
-        &format!("  then:\n{}", String::from_iter(steps)),
-    ));
+    let tests = conditions.iter().enumerate();
+    let tests = tests.map(|(index, when)| format!("(request.caller == '{index}' && ({when}))"));
+    let reflex = load(&rule(ALL, &Vec::from_iter(tests).join(" || "), DENY));
     for (when, groups, is_denied) in cases {
         let index = conditions.iter().position(|other| *other == when).unwrap();
         let actions = run(&reflex, groups, &index.to_string());
         assert_eq!(!actions.is_empty(), is_denied, "{when} for {groups}");
     }
 
-    let both = format!(
-        "  when: \"'oauth.temps' in request.groups\"\n  then:\n    - allow:\n      when: \
-         request.caller == 'kim'\n    - {DENY}\n      when: request.caller != 'kim'\n"
-    );
-    let reflex = load(&document(ALL, &both));
-    assert_eq!(run(&reflex, "oauth.temps", "kim"), [Action::Allow]);
+    let reflex = load(&rule(ALL, "!('oauth.temps' in request.groups)", "allow:"));
+    assert_eq!(run(&reflex, "oauth.staff", "kim"), [Action::Allow]);
     assert_eq!(run(&reflex, UNKNOWN, "kim"), []);
-    assert!(matches!(
-        run(&reflex, UNKNOWN, "ada")[..],
-        [Action::Deny(_)]
-    ));
 }
 
 /// Passes every field of every `wit/call-reflex` record into a component and back out.

@@ -127,6 +127,8 @@ fn expected((step, refusal): (Step, &'static str), kind: Kind, deployment: Deplo
         (Approval, Model | StreamedModel, _) => Exempt("model-approval"),
         (ItemPolicy | RequestState, Model | StreamedModel, _) => Exempt("model-provider"),
         (TaskOwner | Conversation, Model | StreamedModel, _) => Refused(FOREIGN_ID),
+        // A model call needs no permit of the earlier callers.
+        (LoneOrigin, Model | StreamedModel, _) => NothingToCheck,
         (TargetReflex, Tool | McpRead, _) => Exempt("mcp-named-server"),
         (Conversation, Tool | McpRead, _) => Exempt("mcp-session"),
         (StoppedRequest | OriginKey | LoneCaller | LoneOrigin | Loop, McpRead, _) => Exempt("mcp-read"),
