@@ -37,8 +37,11 @@ fn credentials_stop_with_the_card_file_and_return_with_it() {
     assert_has(refused.text(), "its card was deleted");
     let created = mesh.cli(&["keys", "create", "--agent", "parrot"]).ended(1);
     assert_has(created.stderr, "--keep-access");
+    assert_has(mesh.cli(&["keys", "list"]).ended(0).stdout, "disabled");
     save(&mesh, &agent);
     assert_eq!(statuses(&mesh, &parrot), [200; 2]);
+    let listed = mesh.cli(&["keys", "list"]).ended(0).stdout;
+    assert!(!listed.contains("disabled"), "{listed}");
 
     mesh.stop();
     fs::remove_file(mesh.dir().join(FILE)).unwrap();

@@ -53,6 +53,8 @@ pub enum Status {
     Revoked,
     /// A restore suspended it, until an administrator resumes it.
     Suspended,
+    /// It is refused while the card of its agent is deleted.
+    Disabled,
 }
 
 impl Status {
@@ -63,6 +65,7 @@ impl Status {
             Self::Expired => "expired",
             Self::Revoked => "revoked",
             Self::Suspended => "suspended",
+            Self::Disabled => "disabled",
         }
     }
 }

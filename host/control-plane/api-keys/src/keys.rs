@@ -104,7 +104,7 @@ impl Entry {
     fn check(&self, now_ms: u64) -> Result<(), Failure> {
         let id = &self.row.key.id;
         let message = match self.row.key.status_at(now_ms) {
-            Status::Active => return Ok(()),
+            Status::Active | Status::Disabled => return Ok(()),
             Status::Expired => format!("the API key `{id}` has expired"),
             Status::Revoked => format!("the API key `{id}` was revoked"),
             Status::Suspended => {
@@ -227,15 +227,24 @@ impl ApiKeys {
         user.with_addresses(addresses)
     }
 
+    /// `Disabled` is never stored, because it ends when the agent's card returns.
+    fn describe(&self, entry: &Entry, now_ms: u64) -> ApiKey {
+        let mut key = entry.current(now_ms).key;
+        if key.status == Status::Active && self.check_agent(&key.subject).is_err() {
+            key.status = Status::Disabled;
+        }
+        key
+    }
+
     /// Returns the key with this id.
     pub fn get(&self, id: &str, now_ms: u64) -> Option<ApiKey> {
         let entries = self.entries.read();
-        entries.get(id).map(|entry| entry.current(now_ms).key)
+        entries.get(id).map(|entry| self.describe(entry, now_ms))
     }
 
     /// Lists all keys, newest first.
     pub fn list(&self, now_ms: u64) -> Vec<ApiKey> {
-        let current = |entry: &Entry| entry.current(now_ms).key;
+        let current = |entry: &Entry| self.describe(entry, now_ms);
         let mut keys: Vec<ApiKey> = self.entries.read().values().map(current).collect();
         keys.sort_by_key(|key| std::cmp::Reverse(key.created_ms));
         keys

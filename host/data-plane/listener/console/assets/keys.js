@@ -20,7 +20,7 @@ export function Keys() {
   const row = (/** @type {Json} */ key) => [
     html`<code>${key.id}</code>`, shortName(key.subject), key.groups.join(", "), escapeInvisible(key.description ?? ""), badge(key.status),
     key.last_used_ms ? utc(key.last_used_ms) : "never", utc(key.expires_ms),
-    ["active", "suspended"].includes(key.status) && html`<button class="bad" aria-label="Revoke ${key.id}" disabled=${action.isBusy} onClick=${() => setChosen(key)}>Revoke</button>`,
+    ["active", "suspended", "disabled"].includes(key.status) && html`<button class="bad" aria-label="Revoke ${key.id}" disabled=${action.isBusy} onClick=${() => setChosen(key)}>Revoke</button>`,
   ];
   return html`${loaded(response, ({ keys, may_create }) => html`
       ${may_create

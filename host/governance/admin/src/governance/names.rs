@@ -330,7 +330,7 @@ impl NameService {
             return Ok(());
         };
         let mut active = keys.list(now_ms);
-        let is_live = |status| matches!(status, KeyStatus::Active | KeyStatus::Suspended);
+        let is_live = |status| !matches!(status, KeyStatus::Expired | KeyStatus::Revoked);
         active.retain(|key| key.subject == subject.as_str() && is_live(key.status));
         let store = Arc::clone(keys);
         let lifetime_ms = TTL_MAX.as_secs() * 1000;
