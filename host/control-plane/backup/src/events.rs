@@ -18,8 +18,8 @@ use kgents_types::caller::{CallerId, CallerRef, PrincipalKind, display_name, she
 use serde_json::{Value, json};
 
 use crate::error::{Error, cannot};
+use crate::exported_usage::ExportedUsage;
 use crate::unaudited::{CaRotation, Command};
-use crate::usage::ExportedUsage;
 
 /// The changes that later events record. Times are in milliseconds since the epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

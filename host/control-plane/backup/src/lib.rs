@@ -20,6 +20,7 @@ mod archive;
 mod create;
 mod error;
 mod events;
+mod exported_usage;
 mod kept;
 mod marker;
 mod mesh_folder;

@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 use crate::archive::{self, Contents, create_private_dir, is_state};
 use crate::error::{Error, cannot, if_present};
 use crate::events::Exported;
+use crate::exported_usage::ExportedUsage;
 use crate::kept::{self, KeptChanges, Times};
 use crate::marker::Marker;
 use crate::mesh_folder::{self, MeshFolder};
 use crate::owner::Owner;
 use crate::swap;
 use crate::undone::{Folders, RevertedChanges};
-use crate::usage::ExportedUsage;
 
 /// Where to restore a backup.
 #[derive(Clone, Copy)]

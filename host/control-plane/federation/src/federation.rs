@@ -1,6 +1,7 @@
 //! The federation's settings and shared state, with helpers for policy checks and auditing.
 
 use crate::agent_state::AgentState;
+use crate::escrow::Share;
 use crate::services::Services;
 use crate::stops::Stops;
 use crate::stored::{Checkpoints, Folder, Secrets, unavailable};
@@ -55,7 +56,7 @@ pub struct Settings {
 }
 
 /// The shares that other clusters hold, by cluster and ticket.
-type Shares = Mutex<HashMap<(Id, Token), crate::shares::Share>>;
+type Shares = Mutex<HashMap<(Id, Token), Share>>;
 
 /// This cluster's federation service.
 pub struct Federation {

@@ -21,6 +21,7 @@
 mod agent_state;
 mod calls;
 mod chains;
+mod escrow;
 mod exports;
 mod federation;
 mod imports;

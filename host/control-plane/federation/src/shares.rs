@@ -7,6 +7,7 @@
 //! A user's limit gives a share too, and the report is charged to her account. That share is reserved
 //! only against her other shares: in the ledger, a lost report would cost her half of a month's budget.
 
+use crate::escrow::{Share, part_of_limit};
 use crate::federation::Federation;
 use crate::messages::{self, Settlement};
 use crate::rounds::{ANSWER_TIMEOUT, within};
@@ -15,40 +16,12 @@ use kgents_audit::DecisionOutcome;
 use kgents_exchange::Notice;
 use kgents_peer::read_body;
 use kgents_peer::server::json;
-use kgents_ports::Available;
 use kgents_ports::delegation::{Account, Amount, Hop, Reserved, Token};
 use kgents_ports::principal::Principal;
 use kgents_replication::gossip::Id;
 use kgents_types::Failure;
 use kgents_types::audit::ActionType;
 use std::sync::Arc;
-
-/// What another cluster may spend for one call.
-pub(crate) struct Share {
-    of_cap: Option<Reserved>,
-    /// The user who has a limit, and the part of it that the call got.
-    of_limit: Option<(Principal, Amount)>,
-    sent_ms: u64,
-}
-
-/// The part of a user's limit for one more call, while other calls hold the parts `held`. The first
-/// gets half, the second a sixth, the third a twelfth, so that many parallel calls get a usable part.
-fn part_of_limit(limit: Available, held: &[Amount]) -> Amount {
-    let divisor = held.len() as u64 + 2;
-    let part = |left: u64, of: fn(&Amount) -> u64| {
-        held.iter().map(of).fold(left, u64::saturating_sub) / divisor
-    };
-    Amount {
-        tokens: match limit.tokens {
-            u64::MAX => u64::MAX,
-            left => part(left, |held| held.tokens),
-        },
-        cost_micros: limit
-            .cost_micros
-            .map_or(u64::MAX, |left| part(left, |held| held.cost_micros)),
-        ..Amount::UNLIMITED
-    }
-}
 
 impl Federation {
     /// Reserves shares of the request's cap and of its user's limit for a call to `member`, and returns
@@ -166,27 +139,5 @@ impl Federation {
                 "cannot return the unused share of a request's cap"
             );
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parallel_calls_get_usable_parts_that_stay_within_the_limit() {
-        let limit = Available {
-            tokens: 1_200_000,
-            cost_micros: None,
-        };
-        let mut held = Vec::new();
-        for _ in 0..20 {
-            held.push(part_of_limit(limit, &held));
-        }
-        let tokens: Vec<u64> = held.iter().map(|part| part.tokens).collect();
-        assert_eq!(tokens[..3], [600_000, 200_000, 100_000]);
-        assert!(tokens[19] > 2500, "{tokens:?}");
-        assert!(tokens.iter().sum::<u64>() <= limit.tokens);
-        assert!(held.iter().all(|part| part.cost_micros == u64::MAX));
     }
 }

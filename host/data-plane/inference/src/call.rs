@@ -139,7 +139,14 @@ impl Call {
             };
             let outcome = watch(&mut attempt, &services.client, interaction, caller).await;
             let ending = outcome.ending(&attempt.progress);
-            settle(&mut attempt, ending, services, interaction);
+            let hosted_tools = &services.reservations.hosted_tools;
+            settle(
+                &mut attempt,
+                ending,
+                &services.prefixes,
+                hosted_tools,
+                interaction,
+            );
             log_attempt(interaction, provider, &outcome);
             reached.extend(attempt.progress.is_delivered.then_some(region));
             match reached.as_slice() {

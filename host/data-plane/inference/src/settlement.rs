@@ -8,10 +8,11 @@ use quick_cache::sync::Cache;
 
 use crate::attempt::Attempt;
 use crate::bill::Used;
-use crate::call::Services;
 use crate::cap;
 use crate::catalog::Target;
+use crate::hosted::HostedTools;
 use crate::meter::{Bound, Ending};
+use crate::prefixes::Prefixes;
 use crate::request::Mode;
 use crate::stored::Issued;
 
@@ -27,7 +28,8 @@ static WARNED: LazyLock<Cache<(String, String), Instant>> =
 pub(crate) fn settle(
     attempt: &mut Attempt<'_>,
     ending: Ending,
-    services: &Services,
+    prefixes: &Prefixes,
+    hosted_tools: &HostedTools,
     interaction: &mut Interaction,
 ) {
     let silence = attempt.progress.last_activity.map(|last| last.elapsed());
@@ -79,11 +81,9 @@ pub(crate) fn settle(
     if request.mode == Mode::Estimate && usage.input > 0 {
         let scope = candidate.scope.clone();
         let report = progress.meter.prompt_usage();
-        services
-            .prefixes
-            .record(scope, &request.prompt, candidate.estimate, report);
+        prefixes.record(scope, &request.prompt, candidate.estimate, report);
     }
-    services.reservations.hosted_tools.record(&used);
+    hosted_tools.record(&used);
     record_sizes(attempt, &used, bound, interaction);
 }
 

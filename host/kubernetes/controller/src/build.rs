@@ -41,7 +41,7 @@ pub(crate) async fn run(shared: &Shared) {
         turns.insert(item.key.namespace.clone(), Instant::now());
         tracing::debug!(resource = %item.key, is_retry = retries.contains_key(&item.key), "building a reflex");
         let content = build(shared, &builder, &item).await;
-        let content = content.map_err(|problem| with_spec(problem, &item));
+        let content = content.map_err(|problem| plan::with_spec(problem, &item));
         let mut version = item.digest.clone();
         match &content {
             Err(problem) if problem.reason != Problem::INVALID => {
@@ -61,16 +61,6 @@ pub(crate) async fn run(shared: &Shared) {
         let desired = plan::desired(&item, version, content);
         shared.built.lock().insert(item.key.clone(), desired);
         shared.notify();
-    }
-}
-
-/// Adds the fields from which the nucleus tells which calls the reflex guards.
-pub(crate) fn with_spec(problem: Problem, item: &Item) -> Problem {
-    let field = |key: &'static str| Some((key.to_owned(), item.spec(key)?.clone()));
-    let fields = ["mode", "trigger", "then"].into_iter().filter_map(field);
-    Problem {
-        spec: Some(Box::new(Value::Object(fields.collect()))),
-        ..problem
     }
 }
 

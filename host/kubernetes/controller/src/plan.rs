@@ -10,8 +10,8 @@ use kgents_kubernetes_api::kinds;
 use serde_json::Value;
 
 use crate::cache::{Cache, Item, digest};
+use crate::endpoint;
 use crate::tenancy::{Forbidden, MeshLocation};
-use crate::{build, endpoint};
 
 /// Resources in one request: each is one commit and one rebuild of the directory.
 const BATCH: usize = 500;
@@ -132,10 +132,20 @@ fn reflex(item: &Item, built: Option<&Desired>, observed: Option<&Observed>) -> 
         None if known.starts_with(&item.digest) => None,
         None => {
             let problem = Problem::new(Problem::BUILDING, "it is being compiled");
-            let problem = build::with_spec(problem, item);
+            let problem = with_spec(problem, item);
             let digest = format!("{}-building", item.digest);
             Some(desired(item, digest, Err(problem)))
         }
+    }
+}
+
+/// Adds the fields from which the nucleus tells which calls the reflex guards.
+pub(crate) fn with_spec(problem: Problem, item: &Item) -> Problem {
+    let field = |key: &'static str| Some((key.to_owned(), item.spec(key)?.clone()));
+    let fields = ["mode", "trigger", "then"].into_iter().filter_map(field);
+    Problem {
+        spec: Some(Box::new(Value::Object(fields.collect()))),
+        ..problem
     }
 }
 
