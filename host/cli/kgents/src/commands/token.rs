@@ -153,8 +153,8 @@ fn print_login_token(
         return Ok(Exit::Done);
     }
     let Some(login) = remote.login.as_ref().filter(|_| is_own) else {
-        let message =
-            "a remote mesh issues only your own token, and only with --context or a login";
+        let message = "a remote mesh issues only your own token, and only with --context or a login, \
+             not with --server alone";
         return Err(Failure::new(Exit::Usage, "TOKEN", message)
             .hint("for others: kubectl -n kgents exec svc/kgents -- kgents token --user NAME"));
     };
