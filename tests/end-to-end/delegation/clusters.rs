@@ -20,12 +20,17 @@ struct Clusters {
     c: Relay,
 }
 
-/// Adds `us_yaml` to the mesh.yaml of `us`, and `policies` to both clusters.
-fn clusters(us_yaml: &str, policies: &str) -> Clusters {
+/// Clusters with the usual policies, and further `policies`.
+fn clusters(policies: &str) -> Clusters {
+    clusters_with("", &setup("", policies).files)
+}
+
+/// Adds `us_yaml` to the mesh.yaml of `us`, and `files` to both clusters.
+fn clusters_with(us_yaml: &str, files: &[(String, String)]) -> Clusters {
     let [us, eu] = [("us", us_yaml), ("eu", "")].map(|(name, yaml)| {
         let mut cluster = federation::setup(name, "");
         cluster.yaml += &format!("{yaml}\n");
-        cluster.files.extend(setup("", policies).files);
+        cluster.files.extend_from_slice(files);
         Mesh::with(cluster)
     });
     join(&eu, &us);
@@ -55,7 +60,7 @@ fn another_clusters_policies_and_trail_see_the_chain_its_data_class_and_its_subj
           context has via && context.via.contains(Agent::"spiffe://us.example/agents/a") };
         forbid (principal, action == Action::"invoke", resource == Agent::"c")
         when { context has data_class && context.data_class == "secret" };"#;
-    let it = clusters("", policies);
+    let it = clusters(policies);
     let ada = it.us.client_of("ada");
     let script = "call b--eu call c done";
     let about_sam = ada.clone().with("x-kgents-subject", "sam");
@@ -91,7 +96,13 @@ fn another_clusters_policies_and_trail_see_the_chain_its_data_class_and_its_subj
 #[test]
 #[ignore = "slow"]
 fn enforcement_goes_along_and_a_request_that_comes_back_has_its_user_while_its_call_is_open() {
-    let it = clusters(ENFORCE, "");
+    // A `forbid` applies without enforcement, so users other than `ada` only lack a permit.
+    let permits = r#"
+        permit (principal is Agent, action in Action::"use", resource);
+        permit (principal is User, action in Action::"use", resource)
+        unless { resource == Agent::"payments" && principal != User::"ada" };"#;
+    let files = [("policies/all.cedar".to_owned(), permits.to_owned())];
+    let it = clusters_with(ENFORCE, &files);
     let [_here, there] = [&it.us, &it.eu].map(|mesh| Relay::join(mesh, "payments"));
     until_health(&it.eu, "payments--us", "healthy");
     let ada = it.us.client_of("ada");
@@ -124,7 +135,7 @@ fn enforcement_goes_along_and_a_request_that_comes_back_has_its_user_while_its_c
 #[test]
 #[ignore = "slow"]
 fn a_member_names_no_callers_but_its_own() {
-    let mut it = clusters("", "");
+    let mut it = clusters("");
     it.eu.kill();
     let status = it.us.json(&["federation", "status"]);
     let call_for = |user: &str| {
@@ -162,7 +173,7 @@ fn a_member_names_no_callers_but_its_own() {
 #[test]
 #[ignore = "slow"]
 fn a_loop_between_two_clusters_is_stopped() {
-    let it = clusters("", "");
+    let it = clusters("");
     let script = "call b--eu call a--us ".repeat(20) + "done";
     assert_eq!(say(&it.us.client_of("ada"), "a", &script), "LOOP_DETECTED");
     assert_eq!((it.a.messages().len(), it.b.messages().len()), (5, 5));
@@ -171,7 +182,7 @@ fn a_loop_between_two_clusters_is_stopped() {
 #[test]
 #[ignore = "slow"]
 fn another_cluster_gets_a_share_of_the_cap_and_returns_what_it_has_not_used() {
-    let it = clusters("", "");
+    let it = clusters("");
     let ada = it.us.client_of("ada").with("x-kgents-cap", "calls=8");
     // After the calls to `a` and `b`, half of the rest is three.
     let script = format!("call b--eu {}done", "call c ".repeat(4));
@@ -192,7 +203,7 @@ fn another_cluster_gets_a_share_of_the_cap_and_returns_what_it_has_not_used() {
 #[test]
 #[ignore = "slow"]
 fn stopping_a_request_cancels_its_tasks_and_refuses_its_calls_in_another_cluster() {
-    let it = clusters("", "");
+    let it = clusters("");
     let ada = it.us.client_of("ada");
     let answers = [0, 1].map(|_| ada.say("/agents/a", "call b--eu call c task"));
     let request = event(&it.us, &answers[0])["metadata"]["name"].clone();

@@ -267,8 +267,8 @@ mod replicas {
         let _agents = ["flights", "hotels", "taxis"].map(|name| Relay::join(&mesh, name));
         let check = |mesh: &Mesh| {
             let [ada, bob] = ["ada", "bob"].map(|user| mesh.client_of(user));
-            assert!(enters(&ada, "flights", "trip") && enters(&bob, "hotels", "trip"));
-            assert!(!enters(&ada, "hotels", "trip") && !enters(&bob, "flights", "trip"));
+            assert!(enters(&ada, "flights", "trip") && enters(&bob, "hotels", "stay"));
+            assert!(!enters(&ada, "hotels", "stay") && !enters(&bob, "flights", "trip"));
         };
         check(&mesh);
         mesh.stop();

@@ -191,17 +191,17 @@ fn an_approval_shows_its_chain_and_is_bound_to_the_original_caller() {
     let mesh = Mesh::with(setup(&yaml, policies));
     let [planner, payments] = ["planner", "payments"].map(|name| Relay::join(&mesh, name));
     let ada = mesh.client_of("ada");
-    let eve = mesh.client_of("eve");
+    let amy = mesh.client_of("amy");
     // Each open task keeps a chain valid.
     let first = ada.say("/agents/planner", "task");
-    say(&eve, "planner", "task");
-    let [for_ada, for_eve] = [0, 1].map(|index| planner.client(&planner.baggage(index)));
+    say(&amy, "planner", "task");
+    let [for_ada, for_amy] = [0, 1].map(|index| planner.client(&planner.baggage(index)));
     let alone = planner.client("");
-    let [task, of_eve, own] = [&for_ada, &for_eve, &alone].map(|it| say(it, "payments", "pay"));
-    assert!(task != of_eve && task != own && of_eve != own);
+    let [task, of_amy, own] = [&for_ada, &for_amy, &alone].map(|it| say(it, "payments", "pay"));
+    assert!(task != of_amy && task != own && of_amy != own);
     assert_eq!(say(&for_ada, "payments", "pay"), task);
 
-    let [id, id_of_eve] = [&task, &of_eve].map(|task| task.strip_prefix("kgents-").unwrap());
+    let [id, id_of_amy] = [&task, &of_amy].map(|task| task.strip_prefix("kgents-").unwrap());
     let request = first.header("kgents-event").unwrap();
     let chain = json!({ "onBehalfOf": "user/ada", "via": ["agent/planner"], "request": request });
     assert_eq!(mesh.json(&["approvals", "show", id])["chain"], chain);
@@ -216,16 +216,16 @@ fn an_approval_shows_its_chain_and_is_bound_to_the_original_caller() {
         client.post(&format!("/v1/approvals/{id}/{verb}"), &json!({}))
     };
     assert_eq!(decide(&ada, id, "approve").status, 403);
-    let seen = eve.get(&format!("/v1/approvals/{id_of_eve}")).json();
+    let seen = amy.get(&format!("/v1/approvals/{id_of_amy}")).json();
     assert!(seen["status"] == "pending" && seen["arguments"].is_null());
     assert_eq!(
-        decide(&eve, id_of_eve, "deny").json()["status"],
+        decide(&amy, id_of_amy, "deny").json()["status"],
         "cancelled"
     );
     mesh.cli(&["approvals", "approve", id]).ended(0);
 
     let read = |client: &Client| client.rpc("/agents/payments", "GetTask", &json!({ "id": task }));
-    for other in [&for_eve, &alone] {
+    for other in [&for_amy, &alone] {
         assert_eq!(read(other).refusal().reason, "TASK_NOT_FOUND");
     }
     assert!(payments.messages().is_empty());

@@ -316,10 +316,10 @@ fn unknown_groups_stay_unknown_in_a_chain_between_sidecars() {
     provider.state().groups.truncate(1);
     let known = client(&mesh, &console(&mesh, &provider, false));
     assert_eq!(say(&unknown, "planner", "call helper hello"), "hello");
-    for (agent, refusal) in [("vault", "UNKNOWN_AGENT"), ("payroll", "DENIED")] {
+    for agent in ["vault", "payroll"] {
         let script = format!("call helper call {agent} hello");
         assert_eq!(say(&known, "planner", &script), "hello");
-        assert_eq!(say(&unknown, "planner", &script), refusal);
+        assert_eq!(say(&unknown, "planner", &script), "DENIED");
     }
 }
 

@@ -147,12 +147,14 @@ fn what_a_running_sidecar_has_reported_is_charged_once_after_a_restore() {
         until("the report", || {
             (used(&mesh, "planner").0 == 700).then_some(())
         });
-        mesh.kill();
         if has_export {
+            // An export has only signed records, and stopping signs the last ones.
+            mesh.stop();
             mesh.json(&["audit", "export", "events.jsonl"]);
             lose_machine(&mesh);
             mesh.json(&WITH_EXPORT);
         } else {
+            mesh.kill();
             restore(&mesh, "mesh.tar");
         }
         mesh.up();

@@ -260,6 +260,24 @@ mod tests {
     }
 
     #[test]
+    fn a_sweep_adds_the_first_use_that_an_earlier_release_did_not_store() {
+        use crate::store::{Retention, Store};
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
+        let tasks = Tasks::new(store.clone());
+        let conversation = TaskOwner::of_conversation("a", "1", "ada".into()).unwrap();
+        store.write_owners(&[conversation]).unwrap();
+        assert!(tasks.agents(FIRST_USES, "1").unwrap().is_empty());
+
+        let retention = Retention {
+            owners: std::time::Duration::from_secs(60),
+            tombstones: None,
+        };
+        store.expire_owners(None, retention, 0, |_| false).unwrap();
+        assert_eq!(tasks.agents(FIRST_USES, "1").unwrap(), ["ada"]);
+    }
+
+    #[test]
     fn a_task_exists_only_for_the_caller_that_owns_it() {
         let tasks = Tasks::new(Arc::new(Stored::default()));
         assert!(tasks.remember(&owner("echo", "t1", "ada")));
