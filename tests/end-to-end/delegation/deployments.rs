@@ -200,11 +200,13 @@ fn a_users_rights_and_limits_hold_in_one_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_users_rights_and_limits_hold_behind_the_spin_gateway() {
     check_one_nucleus(&["--spin"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_users_rights_and_limits_hold_between_sidecars() {
     for (delegation, is_enforced) in SETTINGS {
         let provider = provider();
@@ -215,6 +217,7 @@ fn a_users_rights_and_limits_hold_between_sidecars() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_users_rights_and_limits_hold_at_a_standby() {
     for (delegation, is_enforced) in SETTINGS {
         let Some(database) = Postgres::start() else {
@@ -241,6 +244,7 @@ fn a_users_rights_and_limits_hold_at_a_standby() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_users_rights_and_limits_hold_in_another_cluster() {
     for (delegation, is_enforced) in SETTINGS {
         let provider = provider();

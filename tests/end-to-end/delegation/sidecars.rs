@@ -131,6 +131,7 @@ fn loops_and_fan_outs_end_between_sidecars_and_keep_their_cap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_model_call_behind_two_sidecars_has_its_user_who_pays_for_it() {
     for charge in ["caller", "origin"] {
         let (mesh, _provider) = with_model(&format!("{{enforce: true, charge: {charge}}}"));

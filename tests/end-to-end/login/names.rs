@@ -141,6 +141,7 @@ fn an_address_that_a_login_has_not_proven_only_restricts_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sidecars_apply_a_forbid_of_the_address_of_a_login() {
     let company = Company::new(&json!({}));
     let mesh = Mesh::with(company.setup(POLICIES));

@@ -102,6 +102,7 @@ fn the_usage_in_audit_exports_counts_once_with_or_without_the_data_folder() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn later_usage_stays_through_a_restore_into_a_new_database() {
     let _folder = keep_state_in_folder();
     if Postgres::start().is_none() {

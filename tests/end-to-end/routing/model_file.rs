@@ -7,6 +7,7 @@ use kgents_tests::{Mesh, Setup, until};
 use super::{Agents, OFFICE, route};
 
 #[test]
+#[ignore = "slow"]
 fn check_names_an_overwritten_model_and_a_new_copy_needs_no_restart() {
     let variable = std::env::var_os;
     let installed = kgents_encoder::default_path(

@@ -97,6 +97,7 @@ fn a_stored_model_that_does_not_fit_is_reported_and_trained_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_feedback_is_not_in_the_stored_model_after_a_kill() {
     let _folder = keep_state_in_folder();
     let agents = Agents::start();

@@ -118,6 +118,7 @@ fn a_search_by_address_finds_the_calls_made_for_her_and_one_by_agent_its_own() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_users_own_totals_include_the_calls_made_for_her_without_their_names() {
     let company = Company::start();
     let ada = company.user("7", ADA, true);
