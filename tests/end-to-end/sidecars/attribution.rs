@@ -147,7 +147,8 @@ fn a_seal_names_a_user_only_for_its_holder_its_request_and_its_time() {
     records.push(lie("proven", "helper", name, json!("bob")));
     Pod::start(&mesh, "helper").ship(&records);
     let via = json!([id("planner"), id("thief")]);
-    Pod::start(&mesh, "thief").ship(&[lie("stolen", "thief", "metadata.chain.via", via)]);
+    let mut thief = Pod::start(&mesh, "thief");
+    thief.ship(&[lie("stolen", "thief", "metadata.chain.via", via)]);
 
     let origin = &mesh.event("proven")["metadata"]["chain"]["onBehalfOf"];
     assert_eq!(origin["name"], "ada");
@@ -158,7 +159,7 @@ fn a_seal_names_a_user_only_for_its_holder_its_request_and_its_time() {
     });
     assert_eq!(mesh.json(&["stats", "--user", "ada"])["total"]["calls"], 4);
     assert_eq!(mesh.json(&["stats", "--user", "bob"])["total"]["calls"], 0);
-    Pod::start(&mesh, "thief").ship(&[record(
+    thief.ship(&[record(
         "claimed",
         ("helper", "thief"),
         &[
