@@ -17,6 +17,20 @@ fn listed(mesh: &Mesh, name: &str) -> Option<Value> {
 }
 
 #[test]
+fn a_new_rust_reflex_has_the_wit_bindgen_of_the_workspace() {
+    let [template, workspace] = [
+        "host/cli/kgents/src/commands/reflex/templates/Cargo.toml.in",
+        "Cargo.toml",
+    ]
+    .map(|file| {
+        let text = fs::read_to_string(root().join(file)).unwrap();
+        let (_, rest) = text.split_once("\nwit-bindgen = { version = ").unwrap();
+        rest.split_once(',').unwrap().0.to_owned()
+    });
+    assert_eq!(template, workspace);
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_new_rust_reflex_passes_its_examples_and_only_its_component_is_deployed() {
     let folder = tempfile::tempdir().unwrap();
