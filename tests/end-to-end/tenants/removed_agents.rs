@@ -21,8 +21,8 @@ fn releasing_a_tenants_name_revokes_only_the_pods_of_its_namespace() {
     let _sidecars = ["calc.team", "calc.other", "calc"].map(|name| Pod::start(mesh, name));
     let pods = ["team", "other"].map(|namespace| cluster.pod(namespace, "calc"));
     let statuses = || pods.each_ref().map(|pod| pod.get("/v1/me").status);
-    let job = mesh.json(&["keys", "create", "--agent", "calc"]);
-    let job = Client::new(mesh.url(), job["key"].as_str());
+    let created = mesh.json(&["keys", "create", "--agent", "calc"]);
+    let job = Client::new(mesh.url(), created["key"].as_str());
 
     cluster.delete(&key);
     assert_eq!(statuses(), [401, 200]);
@@ -31,6 +31,9 @@ fn releasing_a_tenants_name_revokes_only_the_pods_of_its_namespace() {
     assert_eq!(statuses(), [200, 200]);
     cluster.delete(&key);
     let removed = mesh.json(&["agents", "remove", "calc"]);
-    assert_eq!(removed["revoked"], json!(["identity:calc.team"]));
+    assert_eq!(
+        removed["revoked"],
+        json!(["identity:calc.team", created["id"]])
+    );
     assert_eq!(statuses(), [401, 200]);
 }
