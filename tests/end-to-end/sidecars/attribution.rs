@@ -168,7 +168,7 @@ fn a_seal_names_a_user_only_for_its_holder_its_request_and_its_time() {
             ("metadata.callerEvent", json!("made-up")),
         ],
     )]);
-    assert_eq!(mesh.event("claimed")["metadata"]["callerUnverified"], true);
+    assert_eq!(mesh.event("claimed")["spec"]["agent"]["name"], "thief");
     let found = mesh.client().get("/v1/audit/events?caller=ada").text();
     assert_has(&found, r#""name":"proven""#);
     for unproven in ["lie-", "stolen", "claimed"] {
