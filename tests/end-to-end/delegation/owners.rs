@@ -262,6 +262,8 @@ mod replicas {
             return;
         };
         let mut mesh = Mesh::folders(setup("", ""));
+        // The previous release's `init` writes no id.
+        std::fs::remove_file(mesh.dir().join("mesh.id")).unwrap();
         mesh.set_binary(Some(&previous));
         mesh.up();
         let _agents = ["flights", "hotels", "taxis"].map(|name| Relay::join(&mesh, name));
