@@ -7,6 +7,7 @@ mod clusters;
 pub mod credentials;
 mod deployments;
 mod durable;
+mod erasure;
 mod forbids;
 mod frameworks;
 mod loops;

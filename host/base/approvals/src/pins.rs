@@ -315,6 +315,7 @@ impl Known {
                 arguments: None,
                 diff: Some(change.diff),
                 ancestors: Vec::new(),
+                subject: None,
                 message: None,
             };
             let approval = match approvals.request(new, now_ms) {
@@ -381,6 +382,7 @@ mod tests {
             arguments: None,
             diff: None,
             ancestors: Vec::new(),
+            subject: None,
             message: None,
         };
         let waiting = approvals.request(waiting, 0).unwrap().approval;

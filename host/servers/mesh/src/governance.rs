@@ -229,6 +229,7 @@ pub async fn start(
         pheromones: Arc::clone(&nucleus.pheromones),
         connections: Arc::clone(&nucleus.connections),
         api_keys: Arc::clone(&nucleus.api_keys),
+        approvals: Arc::clone(&nucleus.approvals),
         push: Arc::clone(&nucleus.push),
         reflexes: Arc::clone(&nucleus.reflexes),
         routing: Arc::clone(&nucleus.routing),

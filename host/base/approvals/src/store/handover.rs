@@ -51,7 +51,7 @@ impl Record {
         }
     }
 
-    fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.message
             .as_ref()
             .is_some_and(|message| message.is_running)

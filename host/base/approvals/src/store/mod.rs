@@ -1,5 +1,6 @@
 //! The life cycle of approvals: requested, decided, used once, and removed after a day.
 
+mod erasure;
 pub mod handover;
 
 use std::collections::HashMap;
@@ -54,6 +55,8 @@ pub struct NewApproval {
     pub diff: Option<String>,
     /// The names under which the calls that led to it can be cancelled.
     pub ancestors: Vec<String>,
+    /// The pseudonym of the call's data subject.
+    pub subject: Option<String>,
     /// The A2A message, whose caller waits in a task.
     pub message: Option<Call>,
 }
@@ -94,6 +97,8 @@ struct Record {
     /// Those of its latest request.
     #[serde(default)]
     ancestors: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    subject: Option<String>,
     message: Option<HeldMessage>,
     is_announced: bool,
     updated_ms: u64,
@@ -321,6 +326,7 @@ impl Approvals {
             key: new.key,
             group: new.group,
             ancestors: new.ancestors,
+            subject: new.subject,
             message,
             is_announced: false,
             updated_ms: now_ms,
@@ -394,7 +400,7 @@ impl Approvals {
     /// Makes a used approval valid for `key`: for a call that never left, or for its next round.
     pub fn renew(&self, id: &str, key: String, now_ms: u64) -> Result<(), Failure> {
         self.update(id, |record| {
-            (record.approval.status == Status::Used).then(|| {
+            (record.approval.status == Status::Used && !record.is_erased()).then(|| {
                 record.set_status(Status::Approved, now_ms);
                 record.key.clone_from(&key);
             })
@@ -419,8 +425,11 @@ impl Approvals {
         let Some(mut record) = self.records.read().get(id).cloned() else {
             return;
         };
+        let is_erased = record.is_erased();
         if let Some(message) = &mut record.message {
-            message.result = Some(result);
+            if !is_erased {
+                message.result = Some(result);
+            }
             message.is_running = false;
         }
         let _ = self.write(&record);
@@ -570,6 +579,7 @@ mod tests {
             arguments: Some(Payload::of(&"a secret")),
             diff: None,
             ancestors: Vec::new(),
+            subject: None,
             message: None,
         };
         Ok(approvals.request(new, now_ms)?.approval)
@@ -626,6 +636,30 @@ mod tests {
             approvals.sweep(2 * KEPT_MS).unwrap();
             assert!(open(data.path()).list(0).is_empty());
         }
+    }
+
+    #[test]
+    fn an_erased_call_is_not_renewed_and_stores_no_late_response() {
+        let data = tempfile::tempdir().unwrap();
+        let approvals = open(data.path());
+        let id = request(&approvals, "a", 0).unwrap().id;
+        let other = request(&approvals, "b", 0).unwrap().id;
+        let send = |record: &mut Record| {
+            record.set_status(Status::Used, 0);
+            record.message = Some(HeldMessage::default());
+            Some(())
+        };
+        approvals.update(&id, send).unwrap();
+        for expected in [1, 0] {
+            let erased = approvals.erase(|approval, _| approval.id == id, 1);
+            assert_eq!(erased, Ok(expected));
+        }
+        approvals.finish(&id, Ok(Payload::of(&"a secret")));
+        approvals.renew(&id, "a".to_owned(), 1).unwrap();
+        let approvals = open(data.path());
+        assert!(approvals.message(&id).unwrap().result.unwrap().is_err());
+        assert!(!approvals.consume(&id, 2).unwrap());
+        assert!(approvals.get(&other, 2).unwrap().arguments.is_some());
     }
 
     #[test]

@@ -245,14 +245,15 @@ async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
     context.output.show(&result, |style| {
         let line = |result_of_cluster: &Value| match result_of_cluster.get("done") {
             Some(_) => format!(
-                "{}     {}: keys destroyed: {}, events unlinked: {}, feedback deleted: {}, pheromones deleted: {}, connections deleted: {}",
+                "{}     {}: keys destroyed: {}, events unlinked: {}, feedback deleted: {}, pheromones deleted: {}, connections deleted: {}, held calls erased: {}",
                 style.green("ok"),
                 field(result_of_cluster, "cluster"),
                 field(result_of_cluster, "keys"),
                 field(result_of_cluster, "events"),
                 field(result_of_cluster, "feedback"),
                 field(result_of_cluster, "pheromones"),
-field(result_of_cluster, "connections")
+field(result_of_cluster, "connections"),
+                field(result_of_cluster, "held_calls")
             ),
             None => format!(
                 "{} {}: {}",

@@ -47,6 +47,8 @@ pub struct Handles {
     pub trainer: Arc<Trainer>,
     /// Holds pheromones, whose payloads may be personal data.
     pub pheromones: Arc<Pheromones>,
+    /// Holds the calls that need approval, and their responses.
+    pub approvals: Arc<kgents_approvals::Approvals>,
     /// Holds push notification configs.
     pub push: Arc<Push>,
     /// Holds users' tokens for MCP servers.

@@ -1,10 +1,10 @@
 //! Records the data class, purpose and subject that requests and cards declare.
 
 use crate::request_path::operation_facts::input;
-use crate::request_path::{AuditContext, ControlPlane};
+use crate::request_path::{AuditContext, ControlPlane, Exchange};
 use kgents_audit::Processing;
 use kgents_codecs::card::declarations::{
-    DATA_CLASS_LABEL, PURPOSE_LABEL, SUBJECT_RULE, is_subject,
+    DATA_CLASS_LABEL, PURPOSE_LABEL, SUBJECT_LABEL, SUBJECT_RULE, is_subject,
 };
 use kgents_directory::Agent;
 use kgents_ports::Audit;
@@ -80,6 +80,24 @@ pub(crate) fn note_sent(
         tokens: None,
         ..std::mem::take(processing)
     };
+}
+
+impl Exchange {
+    /// Notes the data subject that the agent's card names, unless the request has one.
+    pub(crate) async fn note_card_subject(
+        &self,
+        audit_context: &mut AuditContext,
+        principal: &Principal,
+        agent: &Agent,
+        call: &Call,
+    ) -> Result<(), Failure> {
+        match agent.card.labels.get(SUBJECT_LABEL) {
+            Some(subject) if principal.subject().is_none() => {
+                note_subject(&*self.audit, &*self.control, audit_context, subject, call).await
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Pseudonymizes the event with the data subject's key. A sidecar has no such keys, so it

@@ -7,7 +7,7 @@ mod follow_up;
 
 use crate::request_path::admission::items::note_item;
 use crate::request_path::admission::reflexes::note_tool;
-use crate::request_path::arrival::declared::{note_sent, note_subject};
+use crate::request_path::arrival::declared::note_sent;
 use crate::request_path::operation_facts::message_of;
 use crate::request_path::tasks::subscription::check_task_not_finished;
 use crate::request_path::{Admission, Done, Exchange, Interaction};
@@ -171,21 +171,8 @@ impl Exchange {
             result.success = tracing::field::Empty,
             result.tokens = tracing::field::Empty,
         );
-        if let Some(subject) = agent
-            .card
-            .labels
-            .get(kgents_codecs::card::declarations::SUBJECT_LABEL)
-            .filter(|_| principal.subject().is_none())
-        {
-            note_subject(
-                &*self.audit,
-                &*self.control,
-                &mut interaction.context,
-                subject,
-                call,
-            )
+        self.note_card_subject(&mut interaction.context, principal, agent, call)
             .await?;
-        }
         note_sent(
             &self.region,
             &mut interaction.context.processing,

@@ -51,6 +51,9 @@ impl Exchange {
             return relaying.await.map(Sought::Relayed);
         }
         let context = &mut interaction.context;
+        // An erasure finds a held call by its subject.
+        self.note_card_subject(context, principal, agent, call)
+            .await?;
         match self
             .gate()
             .check(context, principal, agent, &named, checked)

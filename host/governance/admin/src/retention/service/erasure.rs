@@ -93,6 +93,7 @@ pub struct ErasedCounts {
     feedback: usize,
     pheromones: usize,
     push_configs: usize,
+    held_calls: usize,
     connections: usize,
     logins: usize,
     keys: usize,

@@ -193,6 +193,7 @@ fn describe(
         arguments: Some(Payload::trusted(arguments.into())),
         diff: None,
         ancestors: binding::ancestors(calls, context, agent, call),
+        subject: context.processing.subject.clone(),
         message,
     };
     Ok((new, digest, state))

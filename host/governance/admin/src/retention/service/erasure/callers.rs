@@ -82,13 +82,18 @@ fn person(subject: &str, prefixes: &[&str]) -> Option<CallerName> {
 /// [`super::destroy::find`] reports a damaged trail.
 pub(super) fn known_callers(handles: &Handles) -> BTreeSet<String> {
     let records = handles.log.replay(Position::START).map_while(Result::ok);
-    let callers = records.map(|(_, record)| match record {
-        Record::Intent(intent) => intent.svid.to_string(),
-        Record::Outcome(outcome) => outcome.event.spec.agent.svid.to_string(),
+    let callers = records.flat_map(|(_, record)| match record {
+        Record::Intent(intent) => [Some(intent.svid.to_string()), None],
+        // A user of another cluster may appear only as the origin of a chain.
+        Record::Outcome(outcome) => {
+            let chain = outcome.event.metadata.chain.as_ref();
+            let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
+            [Some(&outcome.event.spec.agent), origin].map(|agent| Some(agent?.svid.to_string()))
+        }
     });
     let feedback = handles.trainer.feedback().into_iter();
     let mut known: BTreeSet<_> = feedback.map(|entry| entry.who).collect();
-    known.extend(callers);
+    known.extend(callers.flatten());
     known
 }
 

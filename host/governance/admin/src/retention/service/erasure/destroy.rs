@@ -40,6 +40,12 @@ impl Identifiers {
 pub(super) struct Found {
     /// The events under its pseudonym.
     events: HashSet<String>,
+    /// Those events, its own calls, and the calls that agents made for it.
+    calls: HashSet<String>,
+    /// The approvals of the events under its pseudonym.
+    approvals: HashSet<String>,
+    /// The caller and time of each call that an agent made for it.
+    delegated: Vec<(String, RangeInclusive<u64>)>,
     /// The callers under whose keys the decision history may have its text.
     callers: HashSet<String>,
     /// Its tasks, with their agents.
@@ -92,7 +98,7 @@ pub(super) fn delete_data(
 ) -> Result<ErasedCounts, Failure> {
     let mut counts = ErasedCounts {
         events: found.events.len(),
-        feedback: handles.trainer.erase("", &found.events)?,
+        feedback: handles.trainer.erase("", &found.calls)?,
         ..ErasedCounts::default()
     };
     let pheromones = handles
@@ -101,11 +107,9 @@ pub(super) fn delete_data(
             Some(origin) => {
                 subjects.ids.contains(&origin.caller)
                     || subjects.has_pseudonym(origin.subject.as_ref())
+                    || is_during(&found.delegated, &origin.caller, at_ms)
             }
-            None => found
-                .emissions
-                .iter()
-                .any(|(name, during)| name == source && during.contains(&at_ms)),
+            None => is_during(&found.emissions, source, at_ms),
         });
     counts.pheromones = pheromones.map_err(unavailable)?;
     let principal = |id: &String| Principal::parse(id, handles.context.trust_domain()).ok();
@@ -118,6 +122,14 @@ pub(super) fn delete_data(
     counts.push_configs = handles.push.erase(|key| {
         owners.contains(&key.caller) || found.tasks.contains(&(key.task.clone(), key.agent.clone()))
     })?;
+    counts.held_calls = handles.approvals.erase(
+        |approval, subject| {
+            owners.iter().any(|owner| approval.is_by_or_for(owner))
+                || subjects.has_pseudonym(subject)
+                || found.approvals.contains(&approval.id)
+        },
+        handles.context.now_ms(),
+    )?;
     for id in &subjects.ids {
         counts.feedback += handles.trainer.erase(id, &HashSet::new())?;
         handles
@@ -171,18 +183,39 @@ pub(super) fn find(
         let (_, Record::Outcome(outcome)) = item.map_err(unavailable)? else {
             continue;
         };
+        let chain = outcome.event.metadata.chain.as_ref();
+        let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
+        let is_delegated = origin.is_some_and(|origin| subjects.ids.contains(origin.svid.as_str()));
+        let name = outcome.event.metadata.name.to_string();
         let spec = outcome.event.spec;
+        let is_own = subjects.ids.contains(spec.agent.svid.as_str());
         let is_about = subjects.has_pseudonym(spec.processing.subject.as_ref());
-        if spec.action.kind == ActionType::Emit
-            && (is_about || subjects.ids.contains(spec.agent.svid.as_str()))
-        {
+        if spec.action.kind == ActionType::Emit && (is_about || is_own) {
             found
                 .emissions
                 .extend(during(&spec).map(|during| (spec.agent.name.to_string(), during)));
         }
+        if is_about || is_own || is_delegated {
+            found.calls.insert(name.clone());
+        }
+        if is_delegated {
+            let caller = spec.agent.svid.to_string();
+            found
+                .delegated
+                .extend(during(&spec).map(|during| (caller.clone(), during)));
+            // The history has the text under the key of the calling agent.
+            found.callers.insert(caller);
+        }
+        if is_about || is_delegated {
+            let task = spec.processing.task.clone();
+            found
+                .tasks
+                .extend(task.map(|task| (task, spec.action.target.to_string())));
+        }
         if !is_about {
             continue;
         }
+        found.approvals.extend(spec.action.approval.clone());
         // A card's subject label applies only after routing. By then the history has stored the
         // text under the caller's key.
         let may_be_labelled = directory
@@ -192,14 +225,14 @@ pub(super) fn find(
         {
             found.callers.insert(spec.agent.svid.into());
         }
-        found.tasks.extend(
-            spec.processing
-                .task
-                .map(|task| (task, spec.action.target.into())),
-        );
-        found.events.insert(outcome.event.metadata.name.into());
+        found.events.insert(name);
     }
     Ok(())
+}
+
+fn is_during(calls: &[(String, RangeInclusive<u64>)], caller: &str, at_ms: u64) -> bool {
+    let mut calls = calls.iter();
+    calls.any(|(name, during)| name == caller && during.contains(&at_ms))
 }
 
 /// When a request ran, in milliseconds since the epoch. Its latency is rounded down.
