@@ -180,7 +180,8 @@ pub fn kills(cluster: &Cluster) {
         }
     }
     let forward = Forward::to("kgents", 8420);
-    let mesh = Client::new(&forward.url, Some(cluster.kgents(&["token"]).trim()));
+    let token = cluster.kgents(&["token"]);
+    let mesh = Client::new(&forward.url, Some(token.trim()));
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let wanted = |kind: &str| -> Vec<(String, u64)> {
         let of_kind = expected.iter().filter(|((of, _), _)| *of == kind);
@@ -216,7 +217,9 @@ pub fn kills(cluster: &Cluster) {
             agents.filter(|one| one.starts_with("chaos-")).collect(),
             cards.collect(),
         )?;
-        let ids = Client::new(&local.admin.url, None).get("/policies").json()["ids"]
+        let ids = Client::new(&local.admin.url, Some(token.trim()))
+            .get("/policies")
+            .json()["ids"]
             .as_array()
             .unwrap()
             .clone();

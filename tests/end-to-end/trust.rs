@@ -10,14 +10,13 @@ use crate::governance::inference::{chat, generate, serving};
 use crate::governance::{assert_has, setup};
 
 #[test]
-fn the_admin_listener_shows_status_and_changes_nothing() {
+fn the_admin_listener_changes_nothing() {
     let mesh = Mesh::start();
     let agent = Agent::start();
     let run: Value =
         serde_json::from_slice(&fs::read(mesh.data().join("run.json")).unwrap()).unwrap();
     for token in [None, Some(mesh.token(&[]))] {
         let admin = Client::new(run["admin"].as_str().unwrap(), token.as_deref());
-        assert_has(admin.get("/policies").text(), "operator");
         for (path, body) in [
             ("/v1/agents", json!({ "card": agent.card() })),
             ("/v1/pheromones", json!({ "type": "CHAOS" })),
@@ -30,6 +29,46 @@ fn the_admin_listener_shows_status_and_changes_nothing() {
     assert_eq!(operator.get("/v1/agents/parrot").status, 404);
     let pheromones = operator.get("/v1/pheromones?type=CHAOS").json();
     assert_eq!(pheromones["pheromones"], json!([]));
+}
+
+#[test]
+fn the_admin_listener_gives_only_probes_and_metrics_without_a_token() {
+    let observer = r#"permit (principal == User::"olga", action == Action::"observe", resource);"#;
+    let mesh = Mesh::with(setup(
+        "anonymous: allow",
+        &[("policies/olga.cedar", observer)],
+    ));
+    let of_user = |name| Some(mesh.token(&["--user", name]));
+    for (token, status, diagnostics) in [
+        (None, 401, 401),
+        (Some("guess".to_owned()), 401, 401),
+        (of_user("ada"), 403, 403),
+        (of_user("kgents-admin-reader"), 403, 403),
+        (Some(mesh.token(&["--gateway", "cli"])), 403, 403),
+        (of_user("olga"), 200, 403),
+        (Some(mesh.token(&[])), 200, 200),
+    ] {
+        let admin = Client::new(mesh.admin_url(), token.as_deref());
+        for (paths, expected) in [
+            ("/healthz /readyz /metrics", 200),
+            ("/federation /model /sidecars", status),
+            (
+                "/failures /policies /problems /reflexes /routing /servers",
+                diagnostics,
+            ),
+        ] {
+            for path in paths.split(' ') {
+                assert_eq!(admin.get(path).status, expected, "{path}");
+            }
+        }
+    }
+    // A local command needs no policy, so that it can report broken ones.
+    let mut command = mesh.command();
+    let listed = command
+        .env("USER", "ada")
+        .args(["sidecars", "list"])
+        .output();
+    assert!(listed.unwrap().status.success());
 }
 
 #[test]

@@ -287,6 +287,11 @@ impl Mesh {
         Client::new(self.admin_url(), None).get("/metrics").text()
     }
 
+    /// The operator's client of the admin listener.
+    pub fn admin_client(&self) -> Client {
+        Client::new(self.admin_url(), Some(&self.token(&[])))
+    }
+
     /// The URL of the admin listener.
     pub fn admin_url(&self) -> &str {
         self.run["admin"].as_str().unwrap()
@@ -327,8 +332,9 @@ impl Mesh {
     /// Waits for a trained routing model whose report meets `is_expected`, and returns the report.
     #[track_caller]
     pub fn until_trained(&self, is_expected: impl Fn(&Value) -> bool) -> Value {
+        let admin = self.admin_client();
         until_computed("the routing model to be trained", || {
-            let mut status = Client::new(self.admin_url(), None).get("/model").json();
+            let mut status = admin.get("/model").json();
             (status["state"] == "learnt" && is_expected(&status["model"]))
                 .then(|| status["model"].take())
         })

@@ -91,6 +91,11 @@ fn a_standby_takes_over_with_all_state_after_a_kill_and_fails_no_call_in_a_stop(
         second.json(&["sidecars", "list"]),
         first.json(&["sidecars", "list"])
     );
+    assert_eq!(second.admin_client().get("/policies").status, 200);
+    for (token, status) in [(None, 401), (Some(second.token(&["--user", "eve"])), 403)] {
+        let admin = Client::new(second.admin_url(), token.as_deref());
+        assert_eq!(admin.get("/servers").status, status);
+    }
     let eve = second.client_of("eve");
     call(&eve, "use 1").unwrap();
     let forbid = r#"@id("no-eve") forbid (principal == User::"eve", action, resource);"#;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kgents_svid::{Authorities, KeyRequest, Subject, files};
-use kgents_tests::{Client, Mesh, until};
+use kgents_tests::{Mesh, until};
 
 use super::{assert_has, setup};
 use crate::in_process::TestClock;
@@ -21,10 +21,7 @@ fn alert(mesh: &Mesh) -> Option<String> {
 }
 
 fn problems(mesh: &Mesh) -> String {
-    Client::new(mesh.admin_url(), None)
-        .get("/problems")
-        .text()
-        .to_string()
+    mesh.admin_client().get("/problems").text().to_string()
 }
 
 #[test]

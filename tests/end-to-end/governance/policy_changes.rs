@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use kgents_tests::{Agent, Client, Mesh, until};
+use kgents_tests::{Agent, Mesh, until};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -68,7 +68,7 @@ fn each_change_of_the_folders_policies_is_one_event_also_while_stopped_and_after
     for (text, is_valid) in [("forbid (", false), (NO_EVE, true)] {
         save(&mesh, text);
         until("the reload", || {
-            let active = Client::new(mesh.admin_url(), None).get("/policies").json();
+            let active = mesh.admin_client().get("/policies").json();
             ((active["problems"] == json!([])) == is_valid).then_some(())
         });
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use kgents_tests::{Client, Mesh, until};
+use kgents_tests::{Mesh, until};
 
 use super::{FILE, deny_reflex, mesh_with, until_ready};
 use crate::governance::assert_has;
@@ -108,7 +108,7 @@ fn every_view_names_a_missing_rustc() {
 fn a_call_waits_for_a_saved_guard_and_the_list_shows_its_broken_edits_and_copies() {
     let mesh = mesh_with(&[], true);
     let say = |text| mesh.client().say("/agents/echo", text);
-    let admin = Client::new(mesh.admin_url(), Some(&mesh.token(&[])));
+    let admin = mesh.admin_client();
     let version = || mesh.client().get("/v1/reflexes/no-gossip").json()["version"].take();
     let save = |word| {
         let before = version();

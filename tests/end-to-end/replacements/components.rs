@@ -1,6 +1,6 @@
 //! Small replacements, written as WebAssembly text.
 
-use kgents_tests::{Client, Mesh, root};
+use kgents_tests::{Mesh, root};
 use wit_component::{ComponentEncoder, StringEncoding, dummy_module, embed_component_metadata};
 use wit_parser::{ManglingAndAbi, Resolve};
 
@@ -34,7 +34,7 @@ pub fn router() -> Vec<u8> {
 
 /// The decider of `policy.wat`, for the policies that the mesh has now.
 pub fn policy(mesh: &Mesh) -> Vec<u8> {
-    let page = Client::new(mesh.admin_url(), None).get("/policies").json();
+    let page = mesh.admin_client().get("/policies").json();
     let ids: Vec<String> = serde_json::from_value(page["ids"].clone()).unwrap();
     let mut list = String::new();
     let mut address = 4096;

@@ -18,7 +18,7 @@ use kgents_types::error_chain;
 use crate::exit::{Exit, Failure};
 use kgents_config::folder::mesh_file;
 use kgents_config::paths::{make_data_dir, quoted};
-use kgents_config::run::{self, Found, LISTEN_ERROR_FILE, RUN_FILE, Run};
+use kgents_config::run::{self, ADMIN_READER, Found, LISTEN_ERROR_FILE, RUN_FILE, Run};
 
 /// Lifetime of the token that a command issues for itself. It outlasts any command, and expires
 /// soon if it leaks, as through a core dump.
@@ -42,6 +42,8 @@ pub const WAIT_FOR_START: &str = "wait, and try again; the log of `kgents up` sh
 pub struct Mesh {
     run: Run,
     client: Client,
+    /// For the pages of the admin listener.
+    admin_token: Option<String>,
     /// For a remote mesh, what has selected it, such as `--server`.
     pub(crate) selected_by: Option<&'static str>,
 }
@@ -194,7 +196,10 @@ impl Mesh {
             .then(|| issue(PrincipalKind::Gateway, CLI_GATEWAY));
         let token = issue(kind, name)?;
         let gateway = gateway.transpose()?;
-        Self::new(run, Some(token), gateway)
+        Ok(Self {
+            admin_token: Some(issue(PrincipalKind::Gateway, ADMIN_READER)?),
+            ..Self::new(run, Some(token), gateway)?
+        })
     }
 
     /// Creates a client for the mesh that `run` describes. A `--gateway-only` mesh also needs a
@@ -207,11 +212,12 @@ impl Mesh {
         token: Option<String>,
         gateway: Option<String>,
     ) -> Result<Self, ConnectError> {
-        let client = Client::new(&run.listen)?.with_token(token);
+        let client = Client::new(&run.listen)?.with_token(token.clone());
         let client = client.with_gateway_token(gateway);
         Ok(Self {
             run,
             client,
+            admin_token: token,
             selected_by: None,
         })
     }
@@ -221,6 +227,7 @@ impl Mesh {
         Self {
             run: self.run.clone(),
             client: self.client.clone().with_token(None),
+            admin_token: None,
             selected_by: self.selected_by,
         }
     }
@@ -273,7 +280,7 @@ impl Mesh {
         })
     }
 
-    /// Gets a page of the admin listener, such as `/metrics`. It needs no token.
+    /// Gets a page of the admin listener, such as `/metrics`.
     ///
     /// # Errors
     /// When the listener is unreachable or returns an error status.
@@ -288,7 +295,8 @@ impl Mesh {
                 .into(),
             });
         }
-        Client::new(&self.run.admin)?.text(path).await
+        let client = Client::new(&self.run.admin)?;
+        client.with_token(self.admin_token.clone()).text(path).await
     }
 }
 

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the run file in the data folder.
 pub const RUN_FILE: &str = "run.json";
+/// The gateway name with which local commands read the admin listener. Its token proves access to the
+/// mesh's signing key, so it needs no policy, and works while the policies are broken.
+pub const ADMIN_READER: &str = "kgents-admin-reader";
 /// The file in the data folder that says why the last `kgents up` could not listen.
 pub const LISTEN_ERROR_FILE: &str = "listen-error.txt";
 /// Name of the lock in the data folder.

@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 pub use kgents_status::Peer;
 
 /// The hint for a caller that [`AdminContext::administrator_decision`] denies.
-pub(crate) const ADMINISTRATOR: &str = "it takes a user with the actions `audit`, `erase` and `overrule`, and `approve` for `Policy/*`";
+pub const ADMINISTRATOR: &str = "it takes a user with the actions `audit`, `erase` and `overrule`, and `approve` for `Policy/*`";
 
 /// How long another cluster may take for a change, such as an erasure.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);

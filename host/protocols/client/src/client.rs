@@ -167,7 +167,8 @@ impl Client {
     pub async fn text(&self, path: &str) -> Result<String, Error> {
         let (status, _, body) = self.fetch(self.request(Method::GET, path)?).await?;
         if !status.is_success() {
-            return Err(Error::Refused(Refusal::bare(status)));
+            let refusal = Refusal::read(status, &body).unwrap_or_else(|| Refusal::bare(status));
+            return Err(Error::Refused(refusal));
         }
         Ok(String::from_utf8_lossy(&body).into_owned())
     }

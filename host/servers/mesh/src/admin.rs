@@ -1,21 +1,63 @@
-//! The admin listener: metrics, and the status pages that `kgents check` reads.
+//! The admin listener: probes and metrics for anyone, and with a token the status pages that
+//! `kgents check` reads. Those quote programs' output and upstreams' errors.
 
 use crate::layers::Layers;
 use crate::problems::Inspector;
 use crate::reflexes::ReflexLoader;
 use crate::remote_reflexes::Problems;
 use http::{Response, StatusCode};
+use kgents_admin::context::{ADMINISTRATOR, AdminContext};
 use kgents_authorization::PolicyStore;
+use kgents_config::run::ADMIN_READER;
 use kgents_directory::without_successor;
 use kgents_exchange::Exchange;
 use kgents_learning::Trainer;
 use kgents_listener::http_handler::{self, Body, HttpHandler};
-use kgents_ports::Catalog;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, Catalog, PolicyRequest, Resource};
 use kgents_reflex_host::reflexes::Reflexes;
+use kgents_types::caller::PrincipalKind;
+use kgents_types::{Failure, FailureKind};
 use prometheus_client::registry::Registry as Metrics;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The pages that hold no error text, and so need only the action `observe`.
+const OBSERVED_PAGES: [&str; 3] = ["/federation", "/model", "/sidecars"];
+/// The pages for administrators.
+const DIAGNOSTIC_PAGES: [&str; 6] = [
+    "/failures",
+    "/policies",
+    "/problems",
+    "/reflexes",
+    "/routing",
+    "/servers",
+];
+
+/// Returns the token of a request for a page. Fails if there is no such page, or no token.
+pub(super) fn page_token(path: &str, headers: &http::HeaderMap) -> Result<String, Failure> {
+    if !OBSERVED_PAGES.contains(&path) && !DIAGNOSTIC_PAGES.contains(&path) {
+        return Err(no_page());
+    }
+    kgents_codecs::ingress::bearer(headers).ok_or_else(|| {
+        let message = format!("`{path}` needs a token");
+        Failure::new(FailureKind::Unauthenticated, message)
+            .hint("send `Authorization: Bearer $(kgents token)`")
+    })
+}
+
+/// Whether the caller is a command that has the mesh's signing key.
+pub(super) fn is_local_command(caller: &Principal) -> bool {
+    caller.kind() == PrincipalKind::Gateway && caller.entity() == ADMIN_READER
+}
+
+pub(super) fn no_page() -> Failure {
+    let pages = [OBSERVED_PAGES.join(", "), DIAGNOSTIC_PAGES.join(", ")].join(", ");
+    Failure::new(FailureKind::UnknownMethod, "no such page").hint(format!(
+        "the paths are /healthz, /readyz, /metrics, {pages}"
+    ))
+}
 
 /// The handler of the admin listener.
 pub(super) struct Admin {
@@ -24,6 +66,7 @@ pub(super) struct Admin {
     handler: HttpHandler,
     catalog: Arc<dyn Catalog>,
     exchange: Exchange,
+    context: AdminContext,
     trainer: Arc<Trainer>,
     reflexes: Arc<Reflexes>,
     policies: Arc<PolicyStore>,
@@ -49,6 +92,7 @@ impl Admin {
             handler,
             catalog: Arc::clone(&nucleus.exchange.catalog),
             exchange: nucleus.exchange.clone(),
+            context: layers.governance.context().clone(),
             trainer: Arc::clone(&nucleus.trainer),
             reflexes: Arc::clone(&nucleus.reflexes),
             policies: Arc::clone(&nucleus.policies),
@@ -81,18 +125,44 @@ impl Admin {
             }
             "/healthz" => http_handler::text(StatusCode::OK, "ok\n"),
             "/readyz" => self.handler.ready(),
-            path => match self.page(path) {
-                Some(page) => http_handler::json(&page),
-                None => http_handler::text(
-                    StatusCode::NOT_FOUND,
-                    "not found; the endpoints are /failures, /federation, /metrics, /model, /policies, /problems, \
-                     /reflexes, /routing, /servers, /sidecars, /healthz and /readyz\n",
-                ),
+            path => match self.requested_page(path, headers) {
+                Ok(page) => http_handler::json(&page),
+                Err(failure) => http_handler::refused(&failure),
             },
         }
     }
 
-    /// A page about the whole mesh, which standbys serve too.
+    fn requested_page(&self, path: &str, headers: &http::HeaderMap) -> Result<Value, Failure> {
+        let token = page_token(path, headers)?;
+        let identity = &self.exchange.identity;
+        let caller = identity.identify(Some(&token), self.context.now_ms())?;
+        self.page_for(&caller, path)
+    }
+
+    /// A page, if the caller may read it.
+    pub fn page_for(&self, caller: &Principal, path: &str) -> Result<Value, Failure> {
+        let (is_allowed, hint) = if is_local_command(caller) {
+            (true, "")
+        } else if OBSERVED_PAGES.contains(&path) {
+            let request = PolicyRequest::new(Action::Observe, Resource::Mesh);
+            (
+                self.context.may(caller, request)?,
+                "it takes the action `observe`",
+            )
+        } else {
+            (
+                self.context.administrator_decision(caller)?.allowed,
+                ADMINISTRATOR,
+            )
+        };
+        if !is_allowed {
+            let message = format!("`{}` may not read `{path}`", caller.display_name());
+            return Err(Failure::new(FailureKind::Denied, message).hint(hint));
+        }
+        self.page(path).ok_or_else(no_page)
+    }
+
+    /// A page about the whole mesh, which standbys serve too. It checks no permission.
     pub fn page(&self, path: &str) -> Option<Value> {
         Some(match path {
             "/model" => self.model(),

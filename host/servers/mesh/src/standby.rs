@@ -30,7 +30,7 @@ use crate::listener::Listeners;
 use crate::preflight::Preflight;
 use crate::preloaded::Preloaded;
 use crate::shared_config::SharedConfig;
-use crate::{Error, Failure, GatewayKeySource, Options, data_dir, handler, standby_calls};
+use crate::{Error, Failure, GatewayKeySource, Options, admin, data_dir, handler, standby_calls};
 
 /// A replica that has its data folder and its listeners, but does not lead yet.
 pub struct Standby {
@@ -370,6 +370,24 @@ struct AdminPages {
 }
 
 impl AdminPages {
+    /// Gets a page from the leader, which also checks the token.
+    async fn page(
+        &self,
+        path: &str,
+        headers: &http::HeaderMap,
+    ) -> Result<serde_json::Value, kgents_types::Failure> {
+        let caller = self
+            .link
+            .identify(admin::page_token(path, headers)?)
+            .await?;
+        let page = if admin::is_local_command(&caller) {
+            self.link.admin_page(path).await?
+        } else {
+            self.link.admin_page_for(caller, path).await?
+        };
+        page.ok_or_else(admin::no_page)
+    }
+
     async fn answer(&self, head: &http::request::Parts) -> http::Response<http_handler::Body> {
         let for_leader = || {
             let message = "this replica is a standby; `kgents status` names the leader\n";
@@ -389,9 +407,8 @@ impl AdminPages {
             "/metrics" => http_handler::metrics(&self.metrics, &head.headers),
             // The controller tries another replica at once.
             path if path.starts_with("/v1/") => for_leader(),
-            path => match self.link.admin_page(path).await {
-                Ok(Some(page)) => http_handler::json(&page),
-                Ok(None) => for_leader(),
+            path => match self.page(path, &head.headers).await {
+                Ok(page) => http_handler::json(&page),
                 Err(failure) => http_handler::refused(&failure),
             },
         };

@@ -104,7 +104,10 @@ pub fn leader(
         upstream: Arc::clone(&nucleus.upstream),
         sidecars: Arc::clone(&layers.sidecars),
         is_deposed: Box::new(move || lease.is_lost()),
-        admin_page: Box::new(move |path| admin.page(path)),
+        admin_page: Box::new(move |path, caller| match caller {
+            Some(caller) => admin.page_for(caller, path).map(Some),
+            None => Ok(admin.page(path)),
+        }),
         shared_faults: Box::new(move |settings| {
             let preflight = Arc::clone(&preflight);
             Box::pin(async move { preflight.shared_faults(settings).await })

@@ -103,6 +103,32 @@ impl Link {
         self.ask(&Request::AdminPage(path.to_owned())).await
     }
 
+    /// Like [`Self::admin_page`], if `caller` may read the page.
+    ///
+    /// # Errors
+    /// `Denied` if she may not, and `Unavailable` if the leader does not answer.
+    pub async fn admin_page_for(
+        &self,
+        caller: Principal,
+        path: &str,
+    ) -> Result<Option<serde_json::Value>, Failure> {
+        let request = Request::AdminPageFor(caller, path.to_owned());
+        let answer = self.ask_once(&request).await;
+        answer.unwrap_or_else(|| Err(no_leader().hint("try again, or ask the leader's admin port")))
+    }
+
+    /// Has the leader authenticate a token.
+    ///
+    /// # Errors
+    /// If the token is invalid, or no leader answers in time.
+    pub async fn identify(&self, token: String) -> Result<Principal, Failure> {
+        self.ask(&Request::Identify {
+            token: Some(token),
+            at_ms: None,
+        })
+        .await
+    }
+
     /// Tells a stopping leader that this replica can lead next. The offer soon expires.
     pub async fn offer_to_lead(&self) {
         self.ask_once::<()>(&Request::Handover(HandoverRequest::Candidate))

@@ -73,6 +73,8 @@ pub enum Request {
     Route(Question),
     /// Answers with the JSON of an admin page, or with none if there is no such page.
     AdminPage(String),
+    /// The same, if the caller may read the page. Leaders of 0.1.0 do not answer.
+    AdminPageFor(Principal, String),
     /// Only for a leader that can hand over.
     Handover(HandoverRequest),
 }

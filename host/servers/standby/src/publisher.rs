@@ -16,12 +16,13 @@ use kgents_mcp::catalog::Offer;
 use kgents_peer::items::{AgentItem, EndpointItem};
 use kgents_peer::server::json;
 use kgents_ports::delegation::Settings;
+use kgents_ports::principal::Principal;
 use kgents_ports::{Policy as _, Upstream as _};
 use kgents_records::journal::Journal;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_replication::{Cursor, Update};
 use kgents_sidecar_api::Sidecars;
-use kgents_types::Payload;
+use kgents_types::{Failure, Payload};
 use kgents_upstream::dial::{ServicePods, UpstreamClient};
 use kgents_view::detect::{ChangedRule, Versions};
 
@@ -57,8 +58,9 @@ pub struct Sources {
 pub type SharedFaults =
     dyn Fn(BTreeSet<String>) -> BoxFuture<'static, BTreeSet<String>> + Send + Sync;
 
-/// Returns the page at a path, if there is one.
-pub type AdminPage = dyn Fn(&str) -> Option<serde_json::Value> + Send + Sync;
+/// Returns the page at a path, if there is one. Fails if a caller is given who may not read it.
+pub type AdminPage =
+    dyn Fn(&str, Option<&Principal>) -> Result<Option<serde_json::Value>, Failure> + Send + Sync;
 
 /// The items, and the versions that they were made from.
 pub(crate) struct Publisher {

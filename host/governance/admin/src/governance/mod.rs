@@ -181,6 +181,11 @@ impl Governance {
         Arc::clone(&self.names)
     }
 
+    /// Returns the handles that decide who administers the mesh.
+    pub const fn context(&self) -> &AdminContext {
+        &self.context
+    }
+
     /// Returns the service that erases data and expires records.
     pub fn retention(&self) -> &Retention {
         &self.retention

@@ -151,7 +151,10 @@ impl Leader {
             }
             Request::Balance(principal) => encode(&journal.balance(&principal, now_ms).await),
             Request::Handover(request) => self.answer_handover(handler, request).await,
-            Request::AdminPage(path) => encode(&Ok((self.sources.admin_page)(&path))),
+            Request::AdminPage(path) => encode(&(self.sources.admin_page)(&path, None)),
+            Request::AdminPageFor(caller, path) => {
+                encode(&(self.sources.admin_page)(&path, Some(&caller)))
+            }
             Request::Route(question) => encode(&self.route(&question).await),
         }
     }

@@ -10,6 +10,11 @@ use crate::up::{Problem, Subject};
 pub async fn known(mesh: &Mesh) -> Vec<Finding> {
     let problems = match mesh.admin("/problems").await {
         Ok(page) => serde_json::from_str::<Vec<Problem>>(&page).map_err(|error| error.to_string()),
+        Err(kgents_client::Error::Refused(refusal)) if refusal.status == 403 => {
+            let message = "only an administrator can list the mesh's problems";
+            let fix = "ask an administrator to run `kgents check`";
+            return vec![Finding::warn("mesh", message, fix)];
+        }
         Err(error) => Err(error_chain(&error)),
     };
     match problems {
