@@ -106,7 +106,7 @@ pub fn excerpts(bytes: &[u8]) {
 }
 
 /// A user's YAML file. Splitting it into documents must be idempotent. Also runs variable
-/// expansion and endpoint resolution on it.
+/// expansion, the masking of secrets and endpoint resolution on it.
 pub fn documents(bytes: &[u8]) {
     let Ok(text) = kgents_config_yaml::decode(bytes) else {
         return;
@@ -119,6 +119,10 @@ pub fn documents(bytes: &[u8]) {
         );
     }
     let _ = kgents_upstream::dial::variables::expand(&text, |name| Some(name.to_owned()));
+    let mut secrets = kgents_upstream::masking::Secrets::default();
+    secrets.add_arguments(&Vec::from_iter(text.lines().take(16).map(str::to_owned)));
+    let masked = secrets.mask_payload(kgents_types::Payload::of(&text));
+    assert!(kgents_types::Payload::parse(masked.as_bytes().clone()).is_ok());
     for node in kgents_config_yaml::kubernetes::resources(&text)
         .iter()
         .flatten()

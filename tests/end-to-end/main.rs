@@ -56,6 +56,7 @@ mod models;
 mod names;
 mod openapi;
 mod outside_services;
+mod own_secrets;
 mod platform;
 mod programs;
 mod quick_start;

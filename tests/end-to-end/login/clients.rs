@@ -82,7 +82,7 @@ fn another_account_does_not_continue_the_session_of_the_first() {
     let ada = mesh.client_of("ada");
     let [work, private] = ["work", "private"].map(|account| {
         connect(&ada, &issuer, account);
-        assert_has(call(&ada, "whoami"), "Bearer ****");
+        assert_has(call(&ada, "whoami"), "Bearer ***");
         let called = server
             .received()
             .into_iter()

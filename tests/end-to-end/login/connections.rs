@@ -137,7 +137,7 @@ fn tokens_survive_a_kill_are_never_shown_and_are_deleted_on_request() {
     add(&mesh, &hosted.url(), &[]);
     connect(&mesh.client(), &hosted, "operator");
     hosted.expire();
-    assert_has(call(&mesh.client(), "debug"), "Bearer ****");
+    assert_has(call(&mesh.client(), "debug"), "Bearer ***");
     let page = begin(&mesh.client_of("ada"));
     let log = mesh.log();
     mesh.kill();

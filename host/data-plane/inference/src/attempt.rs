@@ -10,6 +10,7 @@ use kgents_ports::ownership::{StoredState, TaskOwner};
 use kgents_types::cause::{bare_url, excerpt};
 use kgents_types::json::well_formed;
 use kgents_types::{Cause, Payload, ProviderError, error_chain};
+use kgents_upstream::masking::{Secrets, SplitMask};
 use reqwest::Response;
 use serde_json::Value;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -25,7 +26,6 @@ use crate::headers;
 use crate::meter::{Event, Meter};
 use crate::owners::Owners;
 use crate::request::{Mode, Request};
-use crate::secrets::{Secrets, SplitMask};
 use crate::stored::{self, Issued};
 
 /// How often a request is sent again because the provider refused what the mesh added.
@@ -179,7 +179,7 @@ impl Attempt<'_> {
                 .timing
                 .end_step("provider.request", start);
             let secrets = &self.progress.secrets;
-            let mut headers = fault::passed_headers(response.headers(), &secrets.all);
+            let mut headers = fault::passed_headers(response.headers(), secrets);
             self.additions
                 .add_notes(&self.candidate.target, &mut headers);
             interaction.set_reply_headers(headers);
@@ -189,7 +189,7 @@ impl Attempt<'_> {
                 return Ok(response);
             }
             let body = secrets.mask(client::read(response).await.unwrap_or_default());
-            let body = fault::mask(&String::from_utf8_lossy(&body), &secrets.all);
+            let body = secrets.mask_error(&String::from_utf8_lossy(&body));
             let may_retry = matches!(status.as_u16(), 400 | 422) && retries < ADDITION_RETRIES_MAX;
             match self
                 .additions
@@ -285,7 +285,7 @@ impl Attempt<'_> {
         };
         fault.failure = fault
             .failure
-            .with_detail(&fault::mask(&detail, &self.progress.secrets.all));
+            .with_detail(&self.progress.secrets.mask_error(&detail));
         kgents_upstream::log_failure(&provider.name, &fault.failure);
         fault
     }
@@ -355,10 +355,10 @@ impl Attempt<'_> {
             }
         }
         if kind == Event::Error || event.is_error {
-            let body = fault::mask(
-                &String::from_utf8_lossy(&event.data),
-                &self.progress.secrets.all,
-            );
+            let body = self
+                .progress
+                .secrets
+                .mask_error(&String::from_utf8_lossy(&event.data));
             let error = ProviderError { status: 200, body };
             return Err(Fault::of(&self.candidate.target.provider.name, error, None));
         }
@@ -367,7 +367,7 @@ impl Attempt<'_> {
 
     fn not_json(&self, body: &[u8]) -> Fault {
         let mut fault = self.invalid("sent a response that is not JSON");
-        let said = fault::mask(&excerpt(body), &self.progress.secrets.all);
+        let said = self.progress.secrets.mask_error(&excerpt(body));
         fault.failure = fault
             .failure
             .caused_by(Cause::WrongProtocol)

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use kgents_http_client::{Diagnosis, is_from_tls_server};
 use kgents_types::{Cause, Failure, FailureKind, InferenceCall};
 use kgents_upstream::dial::{TLS_TEST_TIMEOUT, has_proxy};
+use kgents_upstream::masking::Secrets;
 use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response};
 
 use crate::catalog::Catalog;
 use crate::headers;
 use crate::provider::Provider;
-use crate::secrets::Secrets;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a response, or of one streamed event.
@@ -94,7 +94,7 @@ impl Client {
             })?;
             value.set_sensitive(true);
             headers.insert(header, value);
-            secrets.add(key, true);
+            secrets.add(key);
         }
         Ok((self.0.request(method, url).headers(headers), secrets))
     }

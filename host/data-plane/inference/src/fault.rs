@@ -5,10 +5,10 @@ use std::time::Duration;
 use kgents_engine::deciders::health::{self, Progress};
 use kgents_http_client::{Diagnosis, asks_for_tls};
 use kgents_types::cause::excerpt;
-pub(crate) use kgents_types::cause::mask_secrets as mask;
 use kgents_types::fault::AGENT_STATUS;
 use kgents_types::json::well_formed;
 use kgents_types::{Cause, Failure, FailureKind, ProviderError};
+use kgents_upstream::masking::Secrets;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
@@ -195,7 +195,7 @@ fn labels(body: &str) -> Vec<String> {
 
 /// The provider's response headers that the caller gets: request ids, rate limits and advice on
 /// retries. Others name the operator's account, or set cookies.
-pub(crate) fn passed_headers(headers: &HeaderMap, secrets: &[String]) -> Vec<(String, String)> {
+pub(crate) fn passed_headers(headers: &HeaderMap, secrets: &Secrets) -> Vec<(String, String)> {
     let is_passed = |name: &str| {
         let parts = [
             "ratelimit",
@@ -215,7 +215,9 @@ pub(crate) fn passed_headers(headers: &HeaderMap, secrets: &[String]) -> Vec<(St
     };
     let passed = headers.iter().filter(|(name, _)| is_passed(name.as_str()));
     passed
-        .filter_map(|(name, value)| Some((name.to_string(), mask(value.to_str().ok()?, secrets))))
+        .filter_map(|(name, value)| {
+            Some((name.to_string(), secrets.mask_error(value.to_str().ok()?)))
+        })
         .collect()
 }
 
@@ -278,6 +280,5 @@ mod tests {
             (failure.codes().status, failure.provider_error),
             (502, None)
         );
-        assert_eq!(mask(r"abc/def and abc\/def", &["abc/def"]), "*** and ***");
     }
 }

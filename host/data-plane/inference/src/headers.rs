@@ -5,16 +5,15 @@ use std::collections::HashSet;
 use kgents_codecs::card::may_be_credential;
 use kgents_exchange::Interaction;
 use kgents_ports::ownership;
-use kgents_types::cause::mask_credentials;
 use kgents_types::json::clip;
 use kgents_types::resources::Credentials;
 use kgents_types::{Failure, InferenceCall};
 use kgents_upstream::dial::{USER_AGENT, stored_header};
+use kgents_upstream::masking::Secrets;
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 use crate::error::{CatalogError, HeaderProblem};
 use crate::provider::Provider;
-use crate::secrets::Secrets;
 
 /// Anthropic requires a version. This one is sent if the caller names none.
 pub(crate) const ANTHROPIC_VERSION: (&str, &str) = ("anthropic-version", "2023-06-01");
@@ -122,9 +121,7 @@ pub(crate) fn add(
             let all: Vec<_> = all.map(HeaderValue::as_bytes).collect();
             value = HeaderValue::from_bytes(&all.join(&b',')).unwrap_or(value);
         } else {
-            let is_literal = header.value.as_ref() == Some(&text);
-            let line = format!("{name}: {text}");
-            secrets.add(&text, !is_literal || mask_credentials(&line) != line);
+            secrets.add_header(header, &text);
         }
         headers.insert(name, value);
     }

@@ -19,7 +19,7 @@
 //!
 //! Reading order: the settings in `provider`, `price`, `catalog` and `error`; the pure `features`, `stored`,
 //! `files`, `named`, `input`, `prompt`, `tier`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`,
-//! `meter`, `unpriced`, `bill`, `secrets`, `fault` and `recent`; then `failover`, `prefixes`, `hosted`, `owners`, `headers`, `client`,
+//! `meter`, `unpriced`, `bill`, `fault` and `recent`; then `failover`, `prefixes`, `hosted`, `owners`, `headers`, `client`,
 //! `gateway`, `admission`, `reservation`, `call`, `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
 
 mod admission;
@@ -57,7 +57,6 @@ mod recent;
 mod relay;
 mod request;
 mod reservation;
-mod secrets;
 mod settlement;
 mod stored;
 mod tier;

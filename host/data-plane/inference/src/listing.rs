@@ -8,13 +8,13 @@ use kgents_exchange::{Exchange, Interaction};
 use kgents_ports::principal::Principal;
 use kgents_ports::{PolicyDecision, PolicyRequest};
 use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Payload};
+use kgents_upstream::masking::Secrets;
 use serde_json::{Map, Value, json};
 
 use crate::catalog::{Catalog, regions};
 use crate::client::{self, Client};
 use crate::headers::ANTHROPIC_VERSION;
 use crate::provider::Provider;
-use crate::secrets::Secrets;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a provider whose models are all known by name, so that the list can do without it.

@@ -121,9 +121,10 @@ pub trait Upstream: Send + Sync {
         false
     }
 
-    /// Masks the agent's configured secrets in a text that it wrote.
-    fn mask_secrets(&self, _agent: &Agent, text: &str) -> String {
-        text.to_owned()
+    /// Masks the secrets that the agent was sent in a push notification for `user`. The other
+    /// methods mask what they return.
+    fn mask_secrets(&self, _agent: &Agent, _user: &Principal, event: Payload) -> Payload {
+        event
     }
 
     /// Checks `url` against the egress allowlist. Host names are resolved and checked later, on

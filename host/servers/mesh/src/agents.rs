@@ -9,6 +9,7 @@ use kgents_registry::cards::Cards;
 use kgents_registry::registrar::Registrar;
 use kgents_registry::{Entry, Registry};
 use kgents_types::{Failure, FailureKind};
+use kgents_upstream::masking::masked_url;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -122,7 +123,11 @@ impl CardLoader {
         loop {
             for url in std::mem::take(&mut pending) {
                 if let Err(failure) = self.fetch(&url).await {
-                    tracing::warn!(url, failure.message, "cannot fetch a card; will retry");
+                    tracing::warn!(
+                        url = masked_url(&url),
+                        failure.message,
+                        "cannot fetch a card; will retry"
+                    );
                     pending.push(url);
                 }
             }
@@ -177,5 +182,5 @@ impl CardLoader {
 fn log_skipped(source: &str, failure: &Failure) {
     let message = &failure.message;
     let hint = &failure.hint;
-    tracing::error!(source, message, hint, "skipped a card");
+    tracing::error!(source = masked_url(source), message, hint, "skipped a card");
 }

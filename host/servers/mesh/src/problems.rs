@@ -21,6 +21,7 @@ use kgents_types::Failure;
 use kgents_types::resources::Credentials;
 use kgents_upstream::dial::UpstreamClient;
 use kgents_upstream::dial::variables::expand;
+use kgents_upstream::masking::masked_url;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -304,6 +305,7 @@ impl Inspector {
                         .agents()
                         .any(|agent| agent.origin.url() == Some(url)) =>
                 {
+                    let url = masked_url(url);
                     let message =
                         format!("the card at `{url}`, which mesh.yaml lists, is not registered");
                     problems.push(warning(

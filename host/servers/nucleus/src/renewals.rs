@@ -11,6 +11,7 @@ use kgents_directory::SignatureStatus;
 use kgents_directory::{Agent, Freshness};
 use kgents_types::{Failure, FailureKind, Payload};
 use kgents_upstream::endpoint;
+use kgents_upstream::masking::masked_url;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,7 +67,7 @@ impl Nucleus {
             let why = why.unwrap_or_default();
             tracing::warn!(
                 agent,
-                url,
+                url = masked_url(url),
                 why,
                 "rejected the agent's updated card; keeping the previous one"
             );
@@ -92,7 +93,11 @@ impl Nucleus {
         cards.admit(&card).await?;
         check_same_agent(agent, &card, &cards.verify_signatures(card.raw()))?;
         if self.renew(agent, card).await? {
-            tracing::info!(agent = agent.name, url, "the agent's card changed");
+            tracing::info!(
+                agent = agent.name,
+                url = masked_url(url),
+                "the agent's card changed"
+            );
         }
         Ok(())
     }

@@ -72,10 +72,12 @@ impl Nucleus {
                 self.exchange.clock.sleep(RETRY_DELAY).await;
             }
             Err(failure) => {
+                // A program's detail is its output, which can quote any caller's arguments.
+                let is_remote = server.card.program.is_none();
                 tracing::warn!(
                     agent = server.name,
                     failure.message,
-                    detail = failure.detail.as_deref(),
+                    detail = failure.detail.as_deref().filter(|_| is_remote),
                     "failed to list the MCP server's tools"
                 );
                 // The subscription is not polled during the sleep, and may hold a lock that others need.

@@ -6,6 +6,8 @@ use super::exit_report::{self, ExitReport, not_running};
 use super::launch::{self, LastOutput, next_line};
 use super::multiplexer::{PendingRequests, QUEUE_CAPACITY, is_handshake};
 use super::process_group::ProcessGroup;
+use super::sent_secrets::Sent;
+use crate::masking::Secrets;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use kgents_mcp::Fault;
@@ -49,6 +51,8 @@ struct Supervisor {
     /// Notified on each process start.
     started: watch::Sender<()>,
     output: Arc<LastOutput>,
+    /// Gets the credentials of each process.
+    sent: Arc<Sent>,
 }
 
 #[derive(Default)]
@@ -71,6 +75,8 @@ struct Running {
     input: AbortHandle,
     /// `None` once it is being stopped.
     process: Option<ProcessGroup>,
+    /// What it printed before its first response. Later lines can quote callers, so the log gets none.
+    startup: Arc<LastOutput>,
     /// See [`launch::file_values`].
     file_values: Option<Vec<String>>,
 }
@@ -120,6 +126,7 @@ impl StdioTransport {
         program: Program,
         started: watch::Sender<()>,
         output: Arc<LastOutput>,
+        sent: Arc<Sent>,
     ) -> Self {
         Self(Arc::new(Supervisor {
             name,
@@ -127,6 +134,7 @@ impl StdioTransport {
             state: tokio::sync::Mutex::default(),
             started,
             output,
+            sent,
         }))
     }
 
@@ -168,7 +176,7 @@ impl StdioTransport {
         let Some(mut running) = state.running.take_if(|running| condition(running)) else {
             return;
         };
-        let output = self.last_output();
+        let output = loggable(&running.startup, &running.pending);
         tracing::warn!(
             server = self.0.name,
             output,
@@ -281,12 +289,15 @@ impl Supervisor {
         };
         // Read first, so that a change during the start is noticed later.
         let file_values = launch::file_values(&self.program);
-        let (mut command, secrets) = launch::command(&self.program).map_err(|error| {
+        let (mut command, values) = launch::command(&self.program).map_err(|error| {
             failed(
                 "the `env` or `cwd` of its program cannot be used",
                 kgents_types::error_chain(&error),
             )
         })?;
+        let secrets = launch::credentials(&self.program, &values);
+        let given = (&self.program.command, &values);
+        self.sent.note("program", given, || secrets.clone());
         let mut process = ProcessGroup::start(&mut command).map_err(|error| {
             let what = match error.kind() {
                 ErrorKind::NotFound => "its program was not found",
@@ -317,16 +328,26 @@ impl Supervisor {
         let input = streams.spawn(write(input, to_write));
         let reading = read(name.clone(), output, Arc::clone(&pending), lines.clone());
         let logged = report.clone();
+        let stderr = Stderr {
+            name,
+            secrets,
+            values: Vec::from_iter(values.iter().flat_map(|all| all.lines()).map(str::to_owned)),
+            last,
+            startup: Arc::default(),
+            pending: Arc::clone(&pending),
+        };
+        let startup = Arc::clone(&stderr.startup);
+        let of_process = (Arc::clone(&startup), Arc::clone(&pending));
         streams.spawn(async move {
             if reading.await {
                 // Detached, since the next request drops these tasks.
-                tokio::spawn(logged.map(|failure| {
-                    let output = failure.detail.as_deref();
+                tokio::spawn(logged.map(move |failure| {
+                    let output = loggable(&of_process.0, &of_process.1);
                     tracing::warn!(problem = failure.message, output, "MCP server exited");
                 }));
             }
         });
-        streams.spawn(log_stderr(name, errors, secrets, last).map(|()| drop(stderr_open)));
+        streams.spawn(stderr.read(errors).map(|()| drop(stderr_open)));
         Ok(Running {
             lines,
             pending,
@@ -334,6 +355,7 @@ impl Supervisor {
             streams,
             input,
             process: Some(process),
+            startup,
             file_values,
         })
     }
@@ -380,23 +402,38 @@ async fn read(
     has_exited
 }
 
-/// Logs standard error and keeps its last lines, with `secrets` masked.
-async fn log_stderr(
+/// The output of a process that has never answered, and so has had no call.
+fn loggable(startup: &LastOutput, pending: &PendingRequests) -> Option<String> {
+    (!pending.has_answered()).then(|| startup.tail())
+}
+
+/// Reads the standard error of one process.
+struct Stderr {
     name: String,
-    errors: ChildStderr,
-    secrets: Vec<String>,
-    output: Arc<LastOutput>,
-) {
-    // The last line of a program that exits may have no line end.
-    let mut errors = BufReader::new(errors.chain(b"\n".as_slice()));
-    let mut is_first = true;
-    while let Some(line) = next_line(&mut errors, STDERR_LINE_BYTES_MAX).await {
-        let line = mask_credentials(&mask_secrets(
-            String::from_utf8_lossy(&line).trim_end(),
-            &secrets,
-        ));
-        tracing::debug!(server = name, %line, "MCP server stderr");
-        output.push(line, std::mem::take(&mut is_first));
+    secrets: Secrets,
+    /// The lines of all its variables. Only operators read the output, so settings are masked too.
+    values: Vec<String>,
+    last: Arc<LastOutput>,
+    startup: Arc<LastOutput>,
+    pending: Arc<PendingRequests>,
+}
+
+impl Stderr {
+    /// Keeps the last lines, masked, and logs each at the level `debug`.
+    async fn read(self, errors: ChildStderr) {
+        // The last line of a program that exits may have no line end.
+        let mut errors = BufReader::new(errors.chain(b"\n".as_slice()));
+        let mut is_first = true;
+        while let Some(line) = next_line(&mut errors, STDERR_LINE_BYTES_MAX).await {
+            let line = String::from_utf8_lossy(&line);
+            let line = self.secrets.mask_error(line.trim_end());
+            let line = mask_credentials(&mask_secrets(&line, &self.values));
+            tracing::debug!(server = self.name, %line, "MCP server stderr");
+            if !self.pending.has_answered() {
+                self.startup.push(line.clone(), false);
+            }
+            self.last.push(line, std::mem::take(&mut is_first));
+        }
     }
 }
 
@@ -425,6 +462,7 @@ mod tests {
             "once".to_owned(),
             program,
             watch::Sender::default(),
+            Arc::default(),
             Arc::default(),
         );
         let send = |number, method| {
@@ -480,6 +518,7 @@ mod tests {
             "leaves".to_owned(),
             program,
             watch::Sender::default(),
+            Arc::default(),
             Arc::default(),
         );
         let id = Id::number(1);

@@ -6,6 +6,7 @@ use super::failures::{exchange_refused, no_user_token};
 use super::oauth::{TokenCache, TokenError};
 use super::pool::{Outgoing, Pool, Reply};
 use super::secrets::{bearer, stored, unusable};
+use super::sent_secrets::{SentSecrets, differs_by_caller};
 use super::token_request::TokenRequest;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use kgents_directory::Agent;
@@ -33,6 +34,8 @@ pub(super) struct CredentialProvider {
     /// Cached tokens by agent and chain of callers, each with its renewal time.
     svids: Cache<(String, Vec<String>), (HeaderValue, u64)>,
     tokens: TokenCache,
+    /// What the agents were sent, for masking their responses.
+    pub sent: SentSecrets,
 }
 
 /// The agent being called, and its configured credentials.
@@ -131,6 +134,7 @@ impl CredentialProvider {
             authority,
             svids: Cache::new(SVIDS_MAX),
             tokens: TokenCache::new(pool),
+            sent: SentSecrets::default(),
         }
     }
 
@@ -147,6 +151,7 @@ impl CredentialProvider {
             message: format!("agent `{}`: {}", callee.name, reason.message),
             ..reason.hint("fix `spec.credentials` in the agent's card")
         };
+        let user = callee.hop().and_then(Hop::origin);
         if let Some(request) = callee.token_request()? {
             // Boxed, so that it does not enlarge every call's future.
             let token = Box::pin(self.tokens.of(callee.name, &request, now_ms)).await;
@@ -159,6 +164,10 @@ impl CredentialProvider {
                 }
                 TokenError::Failed(reason) => failed(reason),
             })?;
+            let entry = self
+                .sent
+                .entry(callee.name, user.filter(|_| callee.is_per_user()));
+            entry.note_header(None, &token);
             headers.insert(header::AUTHORIZATION, token);
         }
         for credentials in callee.credentials {
@@ -170,6 +179,9 @@ impl CredentialProvider {
                 other => stored(other),
             };
             let (header, value) = made.map_err(failed)?;
+            let user = user.filter(|_| differs_by_caller(credentials));
+            let entry = self.sent.entry(callee.name, user);
+            entry.note_header(Some(credentials), &value);
             headers.insert(header, value);
         }
         Ok(())

@@ -6,11 +6,11 @@ use super::failures::{request_failed, timed_out};
 use super::pool::Reply;
 use super::{UpstreamClient, get, redirect};
 use crate::endpoint::{card_urls, is_card};
+use crate::masking::{Secrets, bare_url};
 use http::StatusCode;
 use kgents_directory::{Freshness, RefetchResult};
 use kgents_http_client::{Diagnosis, asks_for_tls};
 use kgents_ports::Upstream as _;
-use kgents_types::cause::bare_url;
 use kgents_types::{Failure, FailureKind, Payload};
 
 /// Largest card that is fetched.
@@ -22,6 +22,7 @@ impl UpstreamClient {
     /// The card at `url`, or at a well-known path below it.
     pub(super) async fn discover(&self, url: &str, known: &Freshness) -> RefetchResult {
         self.admits(url)?;
+        let secrets = Secrets::of_url(url);
         let mut failures = Vec::new();
         for candidate in card_urls(url) {
             match self.document(&candidate, known).await {
@@ -32,10 +33,13 @@ impl UpstreamClient {
                     failures.push(Failure::new(FailureKind::Refused, message));
                 }
                 Err(failure) if failure.kind == FailureKind::Refused => failures.push(failure),
-                found => return found,
+                Ok((card, freshness)) => {
+                    return Ok((card.map(|card| secrets.mask_card(card)), freshness));
+                }
+                Err(failure) => return Err(secrets.mask_failure(failure)),
             }
         }
-        Err(not_found(failures))
+        Err(secrets.mask_failure(not_found(failures)))
     }
 
     /// Fetches the JSON at `url` with its cache validity. The JSON is `None` if unchanged.

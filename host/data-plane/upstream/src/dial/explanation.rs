@@ -1,18 +1,16 @@
-//! Completes an agent's failure with its name, cause and URL, masks the agent's credentials in it,
-//! and keeps the last one for operators.
+//! Completes an agent's failure with its name, cause and URL, and keeps the last one for operators.
 
 use super::UpstreamClient;
-use super::secrets::stored;
+use super::sent_secrets::ResponseMask;
 use crate::log_failure;
+use crate::masking::bare_url;
 use futures_util::StreamExt as _;
 use kgents_codecs::card::interface::STDIO_SCHEME;
 use kgents_directory::Agent;
 use kgents_http_client::{Diagnosis, asks_for_tls};
 use kgents_ports::{Answer, Upstream as _};
-use kgents_types::cause::{bare_url, mask_credentials, mask_secrets};
 use kgents_types::fault::{AGENT_STATUS, USER_TOKEN};
-use kgents_types::resources::Credentials;
-use kgents_types::{Cause, Failure, FailureKind, Payload};
+use kgents_types::{Cause, Failure, FailureKind};
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 
@@ -20,15 +18,17 @@ use std::sync::Arc;
 const FAILURES_MAX: usize = 4096;
 
 impl UpstreamClient {
-    /// Completes and records the failure of a call to `agent` at `url`, also one that ends its stream.
+    /// Masks the result of a call to `agent` at `url`. Completes and records its failure, also one
+    /// that ends its stream.
     pub(super) fn explained(
         &self,
         agent: &Agent,
         url: &str,
+        mask: ResponseMask,
         result: Result<Answer, Failure>,
     ) -> Result<Answer, Failure> {
         let explain = || {
-            let explainer = Explainer::new(agent, url);
+            let explainer = Explainer::new(agent, url, mask.clone());
             let last = Arc::clone(&self.last_failures);
             move |failure| last.record(&explainer, Source::Call, failure)
         };
@@ -37,9 +37,10 @@ impl UpstreamClient {
                 .note_answer(agent.number(), agent.revision);
         }
         match result {
-            Ok(Answer::Once(payload)) => Ok(Answer::Once(payload)),
+            Ok(Answer::Once(payload)) => Ok(Answer::Once(mask.payload(payload))),
             Ok(Answer::Events(events)) => {
                 let explain = explain();
+                let events = mask.events(events, !agent.card.is_server());
                 let events = events.map(move |event| event.map_err(&explain));
                 Ok(Answer::Events(events.boxed()))
             }
@@ -65,24 +66,24 @@ pub(super) struct Explainer {
     number: u64,
     revision: u64,
     url: String,
-    credentials: Vec<Credentials>,
+    mask: ResponseMask,
 }
 
 impl Explainer {
     /// For the requests to `agent` at `url`.
-    pub fn new(agent: &Agent, url: &str) -> Self {
+    pub fn new(agent: &Agent, url: &str, mask: ResponseMask) -> Self {
         Self {
             name: agent.name.clone(),
             number: agent.number(),
             revision: agent.revision,
             url: url.to_owned(),
-            credentials: agent.card.credentials.clone(),
+            mask,
         }
     }
 
     /// Completes a failure. An error of the agent's own changes only where it quotes a credential.
     pub fn explain(&self, failure: Failure) -> Failure {
-        let mut failure = self.masked(with_cause_of_status(failure));
+        let mut failure = self.mask.failure(with_cause_of_status(failure));
         if failure.kind != FailureKind::Agent {
             failure.message = named(&self.name, &failure.message);
         }
@@ -96,32 +97,6 @@ impl Explainer {
             None => failure.with_detail(&url),
         }
     }
-
-    /// The secrets are read again here, so that a call that succeeds does not copy them.
-    fn masked(&self, mut failure: Failure) -> Failure {
-        let secrets = secrets_of(&self.credentials);
-        let mask = |text: &str| mask_secrets(text, &secrets);
-        failure.message = mask(&failure.message);
-        failure.detail = failure.detail.map(|detail| mask(&detail).into());
-        if let Some(error) = &mut failure.agent_error {
-            error.data = error.data.take().and_then(|data| {
-                Payload::parse(mask(&String::from_utf8_lossy(data.as_bytes())).into()).ok()
-            });
-            // An issued token is known by its shape only.
-            if secrets.len() < self.credentials.len() {
-                failure.message = mask_credentials(&failure.message);
-            }
-        }
-        failure
-    }
-}
-
-/// The stored secrets of these credentials, without a scheme such as `Bearer`.
-pub(super) fn secrets_of(credentials: &[Credentials]) -> Vec<String> {
-    let headers = credentials.iter().filter_map(|it| stored(it).ok());
-    let values = headers.filter_map(|(_, value)| Some(value.to_str().ok()?.to_owned()));
-    let without_scheme = |value: String| value.rsplit(' ').next().map(str::to_owned);
-    values.filter_map(without_scheme).collect()
 }
 
 /// Puts the name in place of "the agent" or "the server", since the codecs do not know it.
@@ -211,7 +186,13 @@ impl LastFailures {
         // Probes repeat for as long as an agent is down.
         let before = self.failures.get(&key).filter(|_| source == Source::Probe);
         if before.is_none_or(|(_, before)| before.message != failure.message) {
-            log_failure(&agent.name, &failure);
+            // A program's detail is its output, which can quote any caller's arguments.
+            let is_program = agent.url.starts_with(STDIO_SCHEME);
+            let logged = Failure {
+                detail: failure.detail.clone().filter(|_| !is_program),
+                ..failure.clone()
+            };
+            log_failure(&agent.name, &logged);
         }
         // An error of the agent's own holds content, and its caller has got it.
         match failure.agent_error {
@@ -264,6 +245,15 @@ impl LastFailures {
         let has_answered = self.answered.get(&agent.number()) == Some(agent.revision);
         self.get(agent, Source::UnauthorizedProbe)
             .filter(|_| !has_answered)
+    }
+
+    /// Drops the start of each failed call's response.
+    pub fn forget_details(&self) {
+        for (key, (revision, mut failure)) in Vec::from_iter(self.failures.iter()) {
+            if key.1 != Source::Probe && failure.detail.take().is_some() {
+                self.failures.insert(key, (revision, failure));
+            }
+        }
     }
 
     pub fn clear(&self, agent: &Agent, source: Source) {

@@ -1,8 +1,10 @@
 //! Builds the command that starts an MCP server, reads its lines, and keeps what explains a failed start.
 
-use super::variables::{UnsetInEnvironment, from_environment};
+use super::variables::{UnsetInEnvironment, expand, from_environment};
+use crate::masking::Secrets;
 use kgents_types::resources::{EnvValue, Program};
 use parking_lot::Mutex;
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -48,7 +50,7 @@ pub enum ProgramError {
     NotFound(PathBuf),
 }
 
-/// The command, and the values of its configured variables, which may be secrets.
+/// The command, and the values of its configured variables, in the order of `env`.
 pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), ProgramError> {
     let (name, arguments) = program
         .command
@@ -62,7 +64,7 @@ pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), Progr
     for (name, value) in &program.env {
         let value = resolve(name, value)?;
         command.env(name, &value);
-        values.extend(value.lines().map(str::to_owned));
+        values.push(value);
     }
     if let Some(cwd) = &program.cwd {
         if !Path::new(cwd).is_dir() {
@@ -102,11 +104,26 @@ pub fn check_program(program: &Program) -> Result<(), ProgramError> {
     }
 }
 
-/// The values of a program's configured variables, which may be secrets.
-pub(super) fn values(program: &Program) -> Vec<String> {
-    command(program)
-        .map(|(_, values)| values)
-        .unwrap_or_default()
+/// The credentials among a program's arguments, and among the `values` of its variables.
+pub(super) fn credentials(program: &Program, values: &[String]) -> Secrets {
+    let secrets = RefCell::new(Secrets::default());
+    let add = |name: &str, value: &str| secrets.borrow_mut().add_setting(name, value);
+    for ((name, source), value) in program.env.iter().zip(values) {
+        add(name, value);
+        // The source can have the more telling name.
+        match source {
+            EnvValue::File { .. } => add("secret", value),
+            EnvValue::Env { env } => add(env, value),
+            EnvValue::Text(text) => {
+                let _ = expand(text, |name| {
+                    std::env::var(name).ok().inspect(|value| add(name, value))
+                });
+            }
+        }
+    }
+    let mut secrets = secrets.into_inner();
+    secrets.add_arguments(program.command.get(1..).unwrap_or_default());
+    secrets
 }
 
 /// The contents of the files that a program's variables come from. `None` while one is missing or
@@ -177,6 +194,11 @@ impl LastOutput {
             lines.pop_front();
         }
         lines.push_back(line);
+    }
+
+    /// Forgets all lines.
+    pub fn clear(&self) {
+        self.0.lock().clear();
     }
 
     /// The end of the lines, as one text.

@@ -4,6 +4,7 @@ use super::backends::Backend;
 use super::credentials::Callee;
 use super::failures::timed_out;
 use super::own_offers::ListedFor;
+use super::sent_secrets::differs_by_caller;
 use super::user_login::{CHECK_INTERVAL, Lifetime, Login, LoginServer};
 use super::{UpstreamClient, forwarded_headers};
 use futures_util::stream::{self, StreamExt};
@@ -18,7 +19,6 @@ use kgents_ports::ownership::session;
 use kgents_ports::principal::Principal;
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{Answer, CallContext, Upstream as _};
-use kgents_types::resources::Credentials;
 use kgents_types::{Failure, FailureKind, Message, Operation, Payload};
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -283,7 +283,7 @@ impl UpstreamClient {
 }
 
 /// The caller whose login a call uses.
-fn origin(trace: &TraceContext) -> Option<&Principal> {
+pub(super) fn origin(trace: &TraceContext) -> Option<&Principal> {
     trace.hop.as_ref()?.origin()
 }
 
@@ -299,9 +299,7 @@ fn without_http_error(failure: Failure, is_tool_call: bool) -> Failure {
 
 /// Whether a server's credentials differ by caller. A program is sent none.
 fn names_callers(agent: &Agent) -> bool {
-    let differs =
-        |credentials: &Credentials| credentials.is_per_user() || *credentials == Credentials::Svid;
-    agent.card.program.is_none() && agent.card.credentials.iter().any(differs)
+    agent.card.program.is_none() && agent.card.credentials.iter().any(differs_by_caller)
 }
 
 /// Whether a request asks only for what the mesh itself lists and watches.

@@ -7,7 +7,6 @@ use super::failures::{request_failed, user_rejected};
 use super::pool::{Outgoing, Pool, Reply};
 use super::redirect;
 use super::secrets::bearer;
-use super::token_mask::masked;
 use super::user_login::{Lifetime, Login};
 use crate::retry_after::retry_after_seconds;
 use bytes::Bytes;
@@ -125,7 +124,11 @@ impl ServerClient {
             let token = login.token(rejected.as_deref()).await;
             let token = token.map_err(|failure| no_credentials(failure, is_post))?;
             let mut request = outgoing.clone();
-            request.headers.extend(bearer(&token));
+            if let Ok((name, value)) = bearer(&token) {
+                let sent = self.secrets.sent.entry(&self.name, Some(&login.user));
+                sent.note_header(None, &value);
+                request.headers.insert(name, value);
+            }
             request
                 .headers
                 .entry(header::USER_AGENT)
@@ -134,7 +137,7 @@ impl ServerClient {
             let mut reply = reply.map_err(|error| self.failed(&error, is_post))?;
             if !is_refusal(reply.status) {
                 let sending = self.received(reply)?;
-                let mut body = masked(sending.body, token);
+                let mut body = sending.body;
                 // A session keeps such a stream open without any call.
                 if is_endless {
                     body = login.guard(body, Lifetime::Endless, forbidden);

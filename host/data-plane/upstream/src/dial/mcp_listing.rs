@@ -51,9 +51,12 @@ impl UpstreamClient {
         backend: Backend<'_>,
     ) -> Result<Payload, Failure> {
         let shared = self.servers.of(agent, backend);
+        let sent = &self.credentials.sent;
+        let url = &backend.interface.url;
         let Some((server, tokens)) = LoginServer::of(agent).zip(self.servers.user_tokens.as_ref())
         else {
-            return self.servers.read(agent, &shared).await;
+            let mask = sent.mask_for(agent, url, None);
+            return self.servers.read(agent, &shared, mask).await;
         };
         // A short outage must not replace the list by another user's.
         let is_for_next_user = |failure: &Failure| {
@@ -61,12 +64,13 @@ impl UpstreamClient {
         };
         let mut refusal = None;
         for user in tokens.listing_users(&server) {
+            let mask = sent.mask_for(agent, url, Some(&user));
             let hop = Hop {
                 callers: vec![user],
                 ..Hop::default()
             };
             let remote = self.servers.of_chain(agent, backend, Some(&hop));
-            match self.servers.read(agent, &remote).await {
+            match self.servers.read(agent, &remote, mask).await {
                 Err(failure) if is_for_next_user(&failure) => refusal = Some(failure),
                 result => return result,
             }

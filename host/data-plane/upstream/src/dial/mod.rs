@@ -36,9 +36,9 @@ mod process_group;
 mod proxy;
 mod redirect;
 mod secrets;
+mod sent_secrets;
 mod servers;
 mod service_endpoints;
-mod token_mask;
 mod token_request;
 mod user_login;
 pub mod variables;
@@ -54,6 +54,7 @@ pub use mcp_http::{NEEDS_CREDENTIALS, USER_AGENT};
 pub use mtls::{MtlsClient, MtlsError, MtlsResponse, SERVER_NAME};
 pub use proxy::has_proxy;
 pub use secrets::{check_credentials, secret, secret_file, stored_header};
+pub use sent_secrets::stored_secrets;
 pub use service_endpoints::{ServiceEndpoints, ServicePods};
 pub use user_login::{LoginServer, UserTokens};
 pub use webhook::WebhookClient;
@@ -214,6 +215,12 @@ impl UpstreamClient {
         }
     }
 
+    /// Forgets what programs have printed and what failed calls have returned. Both can quote a caller.
+    pub fn forget_output(&self) {
+        self.servers.forget_output();
+        self.last_failures.forget_details();
+    }
+
     /// Installs one of at most two detours. An earlier one is asked first.
     pub fn divert(&self, detour: Arc<dyn AgentTransport>) {
         let _ = self
@@ -338,6 +345,9 @@ impl UpstreamClient {
         operation: &Operation,
         call_context: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
+        let url = &backend.interface.url;
+        let user = mcp_call::origin(call_context.trace);
+        let mask = self.credentials.sent.mask_for(agent, url, user);
         // The larger futures are boxed, so that they do not enlarge that of every call.
         let result = match backend.interface.binding {
             Binding::Grpc => {
@@ -358,7 +368,7 @@ impl UpstreamClient {
             result = result_code(&result),
             "upstream attempt returned"
         );
-        self.explained(agent, &backend.interface.url, result)
+        self.explained(agent, url, mask, result)
     }
 }
 
@@ -511,10 +521,9 @@ impl Upstream for UpstreamClient {
         (!output.is_empty()).then_some(output)
     }
 
-    fn mask_secrets(&self, agent: &Agent, text: &str) -> String {
-        let mut secrets = explanation::secrets_of(&agent.card.credentials);
-        secrets.extend(agent.card.program.iter().flat_map(launch::values));
-        kgents_types::cause::mask_secrets(text, &secrets)
+    fn mask_secrets(&self, agent: &Agent, user: &Principal, event: Payload) -> Payload {
+        let secrets = self.credentials.sent.of_agent(agent, user);
+        secrets.mask_payload(event)
     }
 
     fn server_status(&self, agent: &Agent) -> ServerStatus {

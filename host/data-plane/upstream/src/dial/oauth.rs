@@ -159,7 +159,7 @@ impl TokenCache {
             if request.subject.is_none() || !is_refusal(status, &code) {
                 return Err(failed(&why));
             }
-            tracing::warn!(url = request.url, %why, "the authorization server refused a token exchange");
+            tracing::warn!(url = bare_url(request.url), %why, "the authorization server refused a token exchange");
             return Err(TokenError::Refused { code, said: why });
         }
         let response: TokenResponse =

@@ -4,6 +4,7 @@
 //! was read with her own connection, and only her own requests cause such a read.
 
 use super::UpstreamClient;
+use super::sent_secrets::ResponseMask;
 use super::user_login::Login;
 use kgents_directory::Agent;
 use kgents_mcp::catalog::Offer;
@@ -190,7 +191,11 @@ impl UpstreamClient {
             ..Hop::default()
         };
         let backends = self.backends(agent, None).into_iter();
-        let remotes = backends.map(|backend| self.servers.of_chain(agent, backend, Some(&hop)));
+        let sent = &self.credentials.sent;
+        let remotes = backends.map(|backend| {
+            let mask = sent.mask_for(agent, &backend.interface.url, Some(&login.user));
+            (self.servers.of_chain(agent, backend, Some(&hop)), mask)
+        });
         let reading = tokio::time::timeout(self.timeouts.answer, read_any(remotes.collect()));
         let server = agent.name.clone();
         let key = key(agent, login);
@@ -229,11 +234,11 @@ impl UpstreamClient {
 }
 
 /// The tools of the first replica that lists them.
-async fn read_any(replicas: Vec<Remote>) -> Option<Payload> {
-    for replica in replicas {
+async fn read_any(replicas: Vec<(Remote, ResponseMask)>) -> Option<Payload> {
+    for (replica, mask) in replicas {
         if let Ok(mut offer) = Offer::read_tools(&replica).await {
             offer.needs_session = replica.needs_session();
-            return Some(Payload::of(&offer));
+            return Some(mask.payload(Payload::of(&offer)));
         }
     }
     None

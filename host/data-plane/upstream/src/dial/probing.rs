@@ -90,7 +90,7 @@ impl Probe for UpstreamClient {
             match failure {
                 Some((failure, url)) => {
                     self.last_failures
-                        .record(&Explainer::new(agent, url), Source::Probe, failure);
+                        .record(&self.explainer(agent, url), Source::Probe, failure);
                 }
                 None => self.last_failures.clear(agent, Source::Probe),
             }
@@ -107,13 +107,18 @@ impl Probe for UpstreamClient {
 }
 
 impl UpstreamClient {
+    fn explainer(&self, agent: &Agent, url: &str) -> Explainer {
+        let mask = self.credentials.sent.mask_for(agent, url, None);
+        Explainer::new(agent, url, mask)
+    }
+
     fn note_no_ready_pod(&self, agent: &Agent, backends: &[Backend<'_>]) {
         let url = backends.first().map_or("", |first| &first.interface.url);
         let message = format!("no pod of `{}` is ready", agent.name);
         let failure = Failure::new(FailureKind::Unreachable, message)
             .hint("see the pods' events with `kubectl describe pod`");
         self.last_failures
-            .record(&Explainer::new(agent, url), Source::Probe, failure);
+            .record(&self.explainer(agent, url), Source::Probe, failure);
     }
 
     /// For operators: why the agent's listing or probe fails, or else its last failed call.

@@ -13,6 +13,7 @@ use super::mcp_sse::HttpTransport;
 use super::own_offers::OwnOffers;
 use super::pool::Pool;
 use super::user_login::{Login, LoginServer, UserTokens};
+use crate::masking::{Secrets, bare_url};
 use futures_util::future::join_all;
 use kgents_directory::Agent;
 use kgents_mcp::catalog::Offer;
@@ -22,7 +23,6 @@ use kgents_ports::ServerStatus;
 use kgents_ports::clock::Clock;
 use kgents_ports::delegation::Hop;
 use kgents_ports::principal::Principal;
-use kgents_types::cause::bare_url;
 use kgents_types::resources::{Credentials, Program};
 use kgents_types::{Failure, Payload};
 use parking_lot::Mutex;
@@ -164,7 +164,8 @@ impl Servers {
         server.program = target.program.clone().map(|program| {
             let started = server.started.clone();
             let output = Arc::clone(&server.output);
-            StdioTransport::new(target.name.clone(), program, started, output)
+            let sent = self.secrets.sent.entry(&target.name, None);
+            StdioTransport::new(target.name.clone(), program, started, output, sent)
         });
         let mut replica = ReplicaClient {
             url: url.clone(),
@@ -198,14 +199,27 @@ impl Servers {
         };
         let remote = self.over_http(target, None, None, None);
         let offer = Offer::read(&remote).await;
-        Ok(offer
-            .map_err(|fault| failed(&bare_url(url), exchange_adapter::failure(fault)))?
-            .card(url))
+        let secrets = Secrets::of_url(url);
+        let offer = offer.map_err(|fault| {
+            let failure = secrets.mask_failure(exchange_adapter::failure(fault));
+            failed(&bare_url(url), failure)
+        })?;
+        Ok(secrets.mask_card(offer.card(url)))
     }
 
     /// Drops the servers that are no longer registered.
     pub fn keep(&self, is_known: impl Fn(&str) -> bool) {
         self.known.lock().retain(|name, _| is_known(name));
+    }
+
+    /// Forgets what the programs have printed.
+    pub fn forget_output(&self) {
+        for server in self.known.lock().values_mut() {
+            server.output.clear();
+            if let Some(failure) = server.failure.as_mut().filter(|_| server.program.is_some()) {
+                failure.detail = None;
+            }
+        }
     }
 
     /// Closes the sessions of a disconnected client.

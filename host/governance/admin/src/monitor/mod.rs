@@ -293,9 +293,10 @@ impl Monitor {
         asker.explain(interaction, id, decider).await
     }
 
-    /// Forgets the words of all failures, which may quote a data subject.
+    /// Forgets the words of all failures and the output of programs, which may quote a data subject.
     pub fn forget_failure_texts(&self) {
         self.handles.journal.failure_texts.clear();
+        self.handles.upstream.forget_output();
     }
 
     /// Lists this cluster's records of the calls with these comma-separated events, for another cluster's tree.

@@ -15,6 +15,7 @@ use kgents_routing::route_cache::{Redis, RedisUrl};
 use kgents_types::error_chain;
 use kgents_types::resources::Credentials;
 use kgents_upstream::dial::{Allow, InternalHttpClient};
+use kgents_upstream::masking::masked_url;
 use tokio::net::TcpStream;
 
 use super::secrets;
@@ -106,7 +107,11 @@ pub(super) fn list(
         Card::File { .. } => None,
     });
     for url in card_urls {
-        add(&format!("agents: {url}"), url, connect(Some(&allow)));
+        add(
+            &format!("agents: {}", masked_url(url)),
+            url,
+            connect(Some(&allow)),
+        );
     }
     let servers = secrets::cards(config).filter(|(place, _)| place.starts_with("mcp."));
     for (place, card) in servers.filter_map(|(place, card)| Some((place, card.ok()?))) {

@@ -1,8 +1,8 @@
 //! The settings of an agent's registration, without any secret.
 
-use super::views::masked;
 use kgents_directory::Agent;
 use kgents_types::resources::{Credentials, Program};
+use kgents_upstream::masking::masked_url;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -57,7 +57,7 @@ impl<'a> Settings<'a> {
             forward_headers: card.call_settings.forward_headers().to_vec(),
             credentials: card.credentials.iter().map(describe).collect(),
             program: card.program.as_ref().map(ShownProgram::of),
-            endpoint: card.endpoint.as_deref().map(masked),
+            endpoint: card.endpoint.as_deref().map(masked_url),
         }
     }
 }
@@ -87,13 +87,13 @@ fn describe(credentials: &Credentials) -> String {
             format!(
                 "clientCredentials {} at {}",
                 client.client_id,
-                masked(&client.token_url)
+                masked_url(&client.token_url)
             ),
             &[
                 ("secretFile", &client.secret_file),
                 ("secretEnv", &client.secret_env),
                 ("scope", &client.scope),
-                ("resource", &client.resource.as_deref().map(masked)),
+                ("resource", &client.resource.as_deref().map(masked_url)),
                 ("audience", &client.audience),
             ],
         ),
@@ -101,13 +101,13 @@ fn describe(credentials: &Credentials) -> String {
             format!(
                 "tokenExchange {} at {}",
                 client.client_id,
-                masked(&client.token_url)
+                masked_url(&client.token_url)
             ),
             &[
                 ("secretFile", &client.secret_file),
                 ("secretEnv", &client.secret_env),
                 ("scope", &client.scope),
-                ("resource", &client.resource.as_deref().map(masked)),
+                ("resource", &client.resource.as_deref().map(masked_url)),
                 ("audience", &client.audience),
             ],
         ),
@@ -115,11 +115,11 @@ fn describe(credentials: &Credentials) -> String {
             "authorizationCode".to_owned(),
             &[
                 ("clientId", &login.client_id),
-                ("issuer", &login.issuer.as_deref().map(masked)),
+                ("issuer", &login.issuer.as_deref().map(masked_url)),
                 ("secretFile", &login.secret_file),
                 ("secretEnv", &login.secret_env),
                 ("scope", &login.scope),
-                ("resource", &login.resource.as_deref().map(masked)),
+                ("resource", &login.resource.as_deref().map(masked_url)),
                 ("listAs", &login.list_as),
             ],
         ),

@@ -25,6 +25,7 @@ use kgents_types::{
     AdminCall, AdminOperation, Call, Failure, FailureKind, Operation, Payload, PheromoneDraft,
     RouteCall, SenseFilter, Target,
 };
+use kgents_upstream::masking::{Secrets, masked_url};
 use std::sync::Arc;
 
 /// The description in the mesh's card.
@@ -271,7 +272,7 @@ impl Admin {
         // The mesh builds an MCP server's card from the configured URL, whose query may hold a key.
         let url = agent.card.interface().filter(|_| agent.card.is_server());
         let masked = |card: &Payload| {
-            let url = Payload::of(&super::views::masked(&url?.url));
+            let url = Payload::of(&masked_url(&url?.url));
             let interface = card
                 .member("supportedInterfaces")?
                 .elements()
@@ -288,6 +289,10 @@ impl Admin {
                 );
                 Failure::new(FailureKind::UnknownMethod, message)
             })?;
+        let interfaces = agent.card.interfaces.iter();
+        let card = interfaces.fold(card, |card, interface| {
+            Secrets::of_url(&interface.url).mask_payload(card)
+        });
         self.visible_card(principal, &agent, card)
     }
 

@@ -280,7 +280,8 @@ impl Admin {
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }
         let mut rules = self.notification_rules(&key, principal);
-        let filtered = rules.filter(notice.event.clone());
+        let event = notice.event.clone();
+        let filtered = rules.filter(self.upstream.mask_secrets(agent, principal.origin(), event));
         rules.record(interaction);
         // The agent is not told of an event that a reflex withholds, or it would send that again.
         if let Ok(event) = filtered {

@@ -9,6 +9,7 @@ use kgents_pheromone_store::ShownPheromone;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::{Binding, Failure, Payload};
+use kgents_upstream::masking::masked_url;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -159,7 +160,7 @@ impl Admin {
         };
         let interface = |interface: &'a Interface| ShownInterface {
             binding: interface.binding,
-            url: masked(&interface.url),
+            url: masked_url(&interface.url),
         };
         let interfaces = agent.card.interfaces.iter().filter(|_| !agent.is_builtin());
         Ok(ShownAgent {
@@ -184,7 +185,7 @@ impl Admin {
             interfaces: interfaces.map(interface).collect(),
             source: match &agent.origin {
                 Origin::Own => "own".to_owned(),
-                Origin::Registered { source } => masked(source),
+                Origin::Registered { source } => masked_url(source),
             },
             revision: agent.revision,
             labels: &agent.card.labels,
@@ -211,35 +212,5 @@ impl Admin {
             Err(failure) => shown.pheromones_error = Some(failure.message),
         }
         Ok(shown)
-    }
-}
-
-/// Masks the userinfo and the query of a URL, since hosted servers often take their API key there.
-pub(super) fn masked(url: &str) -> String {
-    let url = url
-        .split_once('?')
-        .map_or_else(|| url.to_owned(), |(address, _)| format!("{address}?***"));
-    let without_userinfo = url.split_once("://").and_then(|(scheme, rest)| {
-        let authority = rest.split(['/', '?', '#']).next()?;
-        let (userinfo, _) = authority.rsplit_once('@')?;
-        Some(format!("{scheme}://***{}", rest.strip_prefix(userinfo)?))
-    });
-    without_userinfo.unwrap_or(url)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::masked;
-
-    #[test]
-    fn a_shown_url_has_neither_userinfo_nor_query() {
-        for (url, shown) in [
-            ("https://ada:p@ss@host/a?key=1", "https://***@host/a?***"),
-            ("https://host/@team/a", "https://host/@team/a"),
-            ("https://host?to=a@b", "https://host?***"),
-            ("agents/a.yaml", "agents/a.yaml"),
-        ] {
-            assert_eq!(masked(url), shown);
-        }
     }
 }

@@ -11,8 +11,9 @@ use kgents_types::resources::{
     Metadata, Spec, SpecInterface, SpecSkill,
 };
 use kgents_types::{Binding, Payload};
-use kgents_upstream::dial::{InternalHttpClient, secret_file, stored_header};
+use kgents_upstream::dial::{InternalHttpClient, secret_file, stored_header, stored_secrets};
 use kgents_upstream::endpoint;
+use kgents_upstream::masking::Secrets;
 
 use kgents_cli_args::AddArgs;
 use kgents_cli_base::Context;
@@ -94,11 +95,10 @@ pub async fn fetch_card(
     let headers = headers.map_err(|why| failed(format!("cannot fetch the card: {why}")))?;
     let given = args.url.as_ref().map(HttpUrl::get);
     let ca_file = args.ca_file.as_ref().map(|file| dir.join(file));
-    let card = Card::parse(endpoint::resolve(
-        find(url, &headers, ca_file.as_deref()).await?,
-        Some(url),
-        given,
-    ));
+    let mut secrets = stored_secrets(credentials);
+    secrets.extend(&Secrets::of_url(url));
+    let card = secrets.mask_card(find(url, &headers, ca_file.as_deref()).await?);
+    let card = Card::parse(endpoint::resolve(card, Some(url), given));
     let mut card = card.map_err(|failure| failed(failure.message))?;
     if given.is_some() || credentials.is_empty() {
         return Ok(card);

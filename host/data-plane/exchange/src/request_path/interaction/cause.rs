@@ -56,12 +56,8 @@ impl Interaction {
         let detail = failure.detail.as_deref().or(output.as_deref());
         let detail = detail.or(provider.map(|error| error.body.as_str()));
         let detail = detail.or(denial.and_then(|decision| decision.error.as_deref()));
-        let message = match failure.agent_error {
-            Some(_) => self.without_secrets(&failure.message),
-            None => failure.message.clone(),
-        };
         let hint = failure.hint.as_deref().unwrap_or_default();
-        let text = FailureText::new(&message, hint, detail.unwrap_or_default());
+        let text = FailureText::new(&failure.message, hint, detail.unwrap_or_default());
         self.failure_text = Some(Box::new(text));
     }
 
@@ -73,15 +69,6 @@ impl Interaction {
         let directory = self.exchange.catalog.directory();
         let agent = directory.agent(&self.context.action.target)?;
         self.exchange.upstream.program_output(agent)
-    }
-
-    /// Masks the called agent's own secrets in a text that it wrote.
-    fn without_secrets(&self, text: &str) -> String {
-        let directory = self.exchange.catalog.directory();
-        match directory.agent(&self.context.action.target) {
-            Some(agent) => self.exchange.upstream.mask_secrets(agent, text),
-            None => text.to_owned(),
-        }
     }
 
     /// A failed task fails its message. A later read of the task succeeds, and records what it saw.
@@ -106,7 +93,7 @@ impl Interaction {
         let response: Value = serde_json::from_slice(response.as_bytes()).unwrap_or_default();
         let mut texts = TEXT_POINTERS.iter();
         let text = texts.find_map(|pointer| response.pointer(pointer)?.as_str());
-        let text = text.map(|text| FailureText::new("", "", &self.without_secrets(text)));
+        let text = text.map(|text| FailureText::new("", "", text));
         self.failure_text = text.map(Box::new);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{LastRefresh, ServerState, Servers, failed, target_of};
 use crate::dial::explanation::Explainer;
+use crate::dial::sent_secrets::ResponseMask;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use kgents_directory::Agent;
 use kgents_mcp::catalog::Offer;
@@ -61,7 +62,12 @@ impl Servers {
     }
 
     /// Fetches and caches the server's offer.
-    pub async fn read(&self, agent: &Agent, remote: &Remote) -> Result<Payload, Failure> {
+    pub async fn read(
+        &self,
+        agent: &Agent,
+        remote: &Remote,
+        mask: ResponseMask,
+    ) -> Result<Payload, Failure> {
         let start = Instant::now();
         let mut read = match agent.card.user_login() {
             // The prompts and resources of one user are not for the others.
@@ -77,7 +83,7 @@ impl Servers {
             read = Offer::read(remote).await;
         }
         let read = read.map_err(|fault| {
-            let explainer = Explainer::new(agent, &target_of(agent).url);
+            let explainer = Explainer::new(agent, &target_of(agent).url, mask.clone());
             failed(
                 &agent.name,
                 explainer.explain(exchange_adapter::failure(fault)),
@@ -94,7 +100,12 @@ impl Servers {
         }
         let mut read = read?;
         read.needs_session = remote.needs_session();
-        let offer = Payload::of(&read);
+        let offer = mask.payload(Payload::of(&read));
+        if let Some(secrets) = mask.secrets() {
+            for item in &mut read.left_out {
+                *item = secrets.mask_text(item);
+            }
+        }
         if let Some(known) = known.filter(|known| known.offer.as_ref() != Some(&offer)) {
             known.status.tools = Some(read.skills().len());
             known.status.left_out.clone_from(&read.left_out);

@@ -12,9 +12,9 @@ use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::audit::{Reason, RoutingMethod};
 use kgents_types::caller::{display_name, display_path};
-use kgents_types::cause::bare_url;
 use kgents_types::json::escape_invisible;
 use kgents_types::{Cause, Failure, FailureKind};
+use kgents_upstream::masking::bare_url;
 
 use super::Asker;
 

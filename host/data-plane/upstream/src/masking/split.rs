@@ -1,4 +1,4 @@
-//! Masks a provider's key and the operator's secret headers where the provider repeats them.
+//! Masks a credential that is split over the events of a stream, or over the parts of an A2A text.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -8,90 +8,34 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use foldhash::fast::FixedState;
 use kgents_types::Payload;
-use kgents_types::cause::mask_secrets;
 use kgents_types::json::well_formed;
-use memchr::memmem;
 use serde_json::Value;
 
-/// A shorter value is too likely to be ordinary text in an answer.
-const SECRET_BYTES_MIN: usize = 8;
-/// A shorter value that has only letters is a placeholder, such as `anything`.
-const WORD_BYTES_MAX: usize = 16;
+use super::{Place, Secrets, json};
+
 /// A shorter start of a secret delays no event: many words end in `s`, and `sk-` is public.
 const HELD_BYTES_MIN: usize = 4;
 /// The start of a secret is forgotten after this many events of other texts.
 const IDLE_EVENTS_MAX: usize = 32;
 /// Enough for a long key that arrives one character at a time.
 const HELD_EVENTS_MAX: usize = 512;
+/// Where an A2A event has the parts that continue a text.
+const PART_HOLDERS: [&str; 2] = ["/artifactUpdate/artifact", "/statusUpdate/status/message"];
 
-/// The values that the mesh has sent to a provider, and that no caller may see.
-#[derive(Default)]
-pub(crate) struct Secrets {
-    /// The key and all header values. They are masked in errors and response headers.
-    pub all: Vec<String>,
-    /// Those that are also masked in answers.
-    credentials: Vec<String>,
-}
-
-impl Secrets {
-    /// Adds a value. A setting, such as a title, is no credential.
-    pub fn add(&mut self, value: &str, is_credential: bool) {
-        let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphabetic());
-        // A provider may quote a value without its scheme.
-        let bare = match value.split_once(' ') {
-            Some((_, token)) if is_credential && !token.contains(' ') => token,
-            _ => value.trim_start_matches("Bearer "),
-        };
-        let is_placeholder = bare.len() < WORD_BYTES_MAX && is_word(bare);
-        if is_credential && bare.len() >= SECRET_BYTES_MIN && !is_placeholder {
-            self.credentials.push(bare.to_owned());
-        }
-        self.all.extend([value, bare].map(str::to_owned));
-    }
-
-    /// Masks the credentials in a body or an event. Without one, the bytes are returned as they are.
-    pub fn mask(&self, body: Bytes) -> Bytes {
-        let parsed = self.may_be_escaped(&body).then(|| parse(&body));
-        let unescaped = parsed.flatten().map(|value| value.to_string());
-        let text = unescaped.as_ref().map_or(&*body, String::as_bytes);
-        let is_in_text = |secret: &String| memmem::find(text, secret.as_bytes()).is_some();
-        if self.credentials.iter().any(is_in_text) {
-            mask_secrets(&String::from_utf8_lossy(text), &self.credentials).into()
-        } else {
-            body
-        }
-    }
-
-    /// Whether JSON escapes a character that a credential has, as some encoders do with `/`, `+` or `=`.
-    fn may_be_escaped(&self, body: &[u8]) -> bool {
-        let is_used = |char: char| self.credentials.iter().any(|secret| secret.contains(char));
-        let escaped = |at: usize| match body.get(at + 1..)? {
-            [b'/', ..] => Some('/'),
-            [b'u', b'0', b'0', digits @ ..] => {
-                let digits = str::from_utf8(digits.get(..2)?).ok()?;
-                u8::from_str_radix(digits, 16).ok().map(char::from)
-            }
-            _ => None,
-        };
-        let escapes = memchr::memchr_iter(b'\\', body);
-        escapes.filter_map(escaped).any(is_used)
-    }
-
-    /// The longest end of `text` with which a credential starts.
-    fn started<'a>(&self, text: &'a str) -> Option<&'a str> {
-        let ends = self.credentials.iter().filter_map(|secret| {
-            let starts = text.len().saturating_sub(secret.len())..text.len();
-            let mut ends = starts.filter_map(|start| text.get(start..));
-            ends.find(|end| secret.starts_with(end))
-        });
-        ends.max_by_key(|end| end.len())
-    }
+/// The longest end of `text` with which a credential starts.
+fn started<'a>(secrets: &Secrets, text: &'a str) -> Option<&'a str> {
+    let ends = secrets.values(Place::Result).filter_map(|secret| {
+        let starts = text.len().saturating_sub(secret.len())..text.len();
+        let mut ends = starts.filter_map(|start| text.get(start..));
+        ends.find(|end| secret.starts_with(end))
+    });
+    ends.max_by_key(|end| end.len())
 }
 
 /// Masks a credential that a stream splits over the deltas of one text. Events stay as they are, and
 /// wait only while a text ends in the start of a credential.
 #[derive(Default)]
-pub(crate) struct SplitMask {
+pub struct SplitMask {
     /// For each such text: that start, and the number of events since.
     starts: HashMap<u64, (String, usize)>,
     held: VecDeque<Payload>,
@@ -100,7 +44,7 @@ pub(crate) struct SplitMask {
 impl SplitMask {
     /// Takes an event and its parsed data. Returns the events that can be sent.
     pub fn push(&mut self, secrets: &Secrets, event: Payload, data: &mut Value) -> Vec<Payload> {
-        if secrets.credentials.is_empty() {
+        if secrets.values(Place::Result).next().is_none() {
             return vec![event];
         }
         self.held.push_back(event);
@@ -108,18 +52,18 @@ impl SplitMask {
             *idle += 1;
             *idle <= IDLE_EVENTS_MAX
         });
-        visit_deltas(data, (0, ""), false, &mut |id, delta| {
+        visit_texts(data, &mut |id, delta| {
             let mut text = Cow::Borrowed(delta.as_str());
             if let Some((start, _)) = self.starts.remove(&id) {
                 let joined = start + delta.as_str();
-                text = mask_secrets(&joined, &secrets.credentials).into();
+                text = secrets.mask_text(&joined).into();
                 if text != joined {
                     let same = joined.bytes().zip(text.bytes()).take_while(|(a, b)| a == b);
                     let kept = same.count().min(joined.len() - delta.len());
                     self.replace_end(id, joined.len() - kept, text.get(kept..).unwrap_or("***"));
                 }
             }
-            let start = secrets.started(&text).map(|it| (id, (it.to_owned(), 0)));
+            let start = started(secrets, &text).map(|it| (id, (it.to_owned(), 0)));
             self.starts.extend(start);
         });
         let waits = self
@@ -129,6 +73,17 @@ impl SplitMask {
         let kept = if waits { HELD_EVENTS_MAX } else { 0 };
         let count = self.held.len().saturating_sub(kept);
         self.held.drain(..count).collect()
+    }
+
+    /// Like [`Self::push`], for an A2A event that is not parsed yet.
+    pub(crate) fn push_a2a(&mut self, secrets: &Secrets, event: Payload) -> Vec<Payload> {
+        let has_text = json::texts(event.as_bytes()).next().is_some();
+        let data = has_text.then(|| parse(event.as_bytes())).flatten();
+        self.push(secrets, event, &mut data.unwrap_or_default())
+    }
+
+    pub(crate) fn is_holding(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// Returns the events that still wait, at the end of a complete stream.
@@ -142,7 +97,7 @@ impl SplitMask {
             let Some(mut value) = parse(event.as_bytes()).filter(|_| bytes > 0) else {
                 break;
             };
-            visit_deltas(&mut value, (0, ""), false, &mut |id, delta| {
+            visit_texts(&mut value, &mut |id, delta| {
                 if id == text {
                     let kept = delta.len().saturating_sub(bytes);
                     bytes = bytes.saturating_sub(delta.len());
@@ -153,6 +108,58 @@ impl SplitMask {
             *event = Payload::of(&value);
         }
     }
+}
+
+/// Masks the credentials that span the parts of a message or artifact, as in a task that was streamed.
+/// `None` if there is none.
+pub(super) fn mask_parts(secrets: &Secrets, body: &[u8]) -> Option<Bytes> {
+    let texts = Vec::from_iter(json::texts(body));
+    if texts.len() < 2 || !secrets.may_be_in(Place::Result, &texts.concat()) {
+        return None;
+    }
+    let original = parse(body)?;
+    let mut masked = original.clone();
+    let mut pending = vec![&mut masked];
+    while let Some(value) = pending.pop() {
+        edit_parts(value, |text| *text = secrets.mask_text(text));
+        match value {
+            Value::Array(items) => pending.extend(items),
+            Value::Object(members) => pending.extend(members.values_mut()),
+            _ => {}
+        }
+    }
+    (masked != original).then(|| masked.to_string().into())
+}
+
+/// Edits the text parts of a message or artifact as one text. The first part gets a changed text.
+fn edit_parts(holder: &mut Value, edit: impl FnOnce(&mut String)) {
+    let Some(Value::Array(parts)) = holder.get_mut("parts") else {
+        return;
+    };
+    let texts = parts.iter().filter_map(|part| part.get("text")?.as_str());
+    let joined: String = texts.collect();
+    if joined.is_empty() {
+        return;
+    }
+    let mut edited = joined.clone();
+    edit(&mut edited);
+    if edited != joined {
+        for text in parts.iter_mut().filter_map(|part| part.get_mut("text")) {
+            *text = std::mem::take(&mut edited).into();
+        }
+    }
+}
+
+/// Visits the strings of an event that continue a text, each with the id of that text.
+fn visit_texts(event: &mut Value, visit: &mut impl FnMut(u64, &mut String)) {
+    for pointer in PART_HOLDERS {
+        if let Some(holder) = event.pointer_mut(pointer) {
+            let artifact = holder.get("artifactId").and_then(Value::as_str);
+            let id = FixedState::default().hash_one(artifact);
+            return edit_parts(holder, |text| visit(id, text));
+        }
+    }
+    visit_deltas(event, (0, ""), false, visit);
 }
 
 fn parse(json: &[u8]) -> Option<Value> {
