@@ -14,7 +14,13 @@ use crate::workload::{Call, Workload};
 
 const ROUND: Duration = Duration::from_secs(1);
 
-/// Compares the CPU time of each kind of call with that of the `other` binary.
+/// The result of one round.
+struct Round {
+    cpu_us: f64,
+    calls_per_second: f64,
+}
+
+/// Compares the CPU time and the throughput of each kind of call with that of the `other` binary.
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(settings: &Settings, other: &Path) -> Result<Table> {
     let pairs = if settings.quick { 3 } else { 9 };
@@ -32,6 +38,9 @@ pub async fn run(settings: &Settings, other: &Path) -> Result<Table> {
             "ratio",
             "first quartile",
             "third quartile",
+            "this req/s",
+            "against req/s",
+            "req/s ratio",
         ],
     );
     for (ours, theirs) in this.calls.iter().zip(&against.calls) {
@@ -39,26 +48,39 @@ pub async fn run(settings: &Settings, other: &Path) -> Result<Table> {
         for pair in 0..pairs {
             // Each binary goes first in every other pair, which cancels a steady drift.
             times.push(if pair % 2 == 0 {
-                (cpu_us(&this, ours).await?, cpu_us(&against, theirs).await?)
+                (
+                    measure(&this, ours).await?,
+                    measure(&against, theirs).await?,
+                )
             } else {
-                let first = cpu_us(&against, theirs).await?;
-                (cpu_us(&this, ours).await?, first)
+                let first = measure(&against, theirs).await?;
+                (measure(&this, ours).await?, first)
             });
         }
-        let [_, our_median, _] = quartiles(times.iter().map(|pair| pair.0));
-        let [_, their_median, _] = quartiles(times.iter().map(|pair| pair.1));
-        let [low, ratio, high] = quartiles(times.iter().map(|pair| pair.0 / pair.1));
+        let median = |figure: fn(&(Round, Round)) -> f64| quartiles(times.iter().map(figure))[1];
+        let our_median = median(|pair| pair.0.cpu_us);
+        let their_median = median(|pair| pair.1.cpu_us);
+        let [low, ratio, high] = quartiles(times.iter().map(|pair| pair.0.cpu_us / pair.1.cpu_us));
+        let throughput = [
+            Cell::Number(median(|pair| pair.0.calls_per_second), 0),
+            Cell::Number(median(|pair| pair.1.calls_per_second), 0),
+            Cell::Number(
+                median(|pair| pair.0.calls_per_second / pair.1.calls_per_second),
+                2,
+            ),
+        ];
         let medians = [our_median, their_median].map(|time| Cell::Number(time, 1));
         let ratios = [ratio, low, high].map(|ratio| Cell::Number(ratio, 2));
         table.row(
             [Cell::text(ours.name)]
                 .into_iter()
                 .chain(medians)
-                .chain(ratios),
+                .chain(ratios)
+                .chain(throughput),
         );
     }
     table.note(format!(
-        "Medians of {pairs} pairs of one-second rounds. A ratio below 1 means that this binary is \
+        "Medians of {pairs} pairs of one-second rounds. A CPU ratio below 1 means that this binary is \
          faster. If 1 lies between the quartiles, the difference may be noise."
     ));
     this.stop()?;
@@ -66,11 +88,13 @@ pub async fn run(settings: &Settings, other: &Path) -> Result<Table> {
     Ok(table)
 }
 
-/// The CPU time of a call in one round, in microseconds.
-async fn cpu_us(workload: &Workload, call: &Call) -> Result<f64> {
+async fn measure(workload: &Workload, call: &Call) -> Result<Round> {
     let measured = round(&call.target, &call.pids, workload.mesh.pid(), ROUND).await;
-    let [requests, _, cpu_seconds, _] = measured.context(call.name)?;
-    Ok(cpu_seconds * 1e6 / requests)
+    let [requests, seconds, cpu_seconds, _] = measured.context(call.name)?;
+    Ok(Round {
+        cpu_us: cpu_seconds * 1e6 / requests,
+        calls_per_second: requests / seconds,
+    })
 }
 
 /// The first quartile, the median and the third quartile.
