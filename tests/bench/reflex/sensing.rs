@@ -87,7 +87,6 @@ impl Mesh {
             accept: 0.8,
             locality: kgents_routing::pipeline::Locality::default(),
             fallback: None,
-            strict: false,
             approval_ttl: second,
             approval_wait: second,
             probe_every: second * 60,

@@ -49,6 +49,7 @@ fn the_readers_of_a_database_continue_while_segments_are_compressed() {
             action: "INVOKE".into(),
             target: "parrot".into(),
             trace_id: None,
+            details: None,
             carried: None,
         }));
         if (number + 1) % 200 == 0 {

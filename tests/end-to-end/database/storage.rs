@@ -205,6 +205,7 @@ fn check_log(state: &State) {
                 action: "INVOKE".into(),
                 target: "parrot".into(),
                 trace_id: None,
+                details: None,
                 carried: None,
             });
             let position = log.append(intent).unwrap();

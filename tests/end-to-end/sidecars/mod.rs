@@ -8,6 +8,7 @@ mod full_disk;
 pub mod identity;
 mod injection;
 mod isolation;
+mod kills;
 mod leases;
 mod liar;
 mod lifecycle;

@@ -20,18 +20,18 @@ fn event_of(answer: &Answer) -> String {
     answer.header("kgents-event").unwrap().to_owned()
 }
 
-fn why(client: &Client, id: &str) -> Value {
+pub(super) fn why(client: &Client, id: &str) -> Value {
     let answer = client.get(&format!("/v1/why?id={id}"));
     assert_eq!(answer.status, 200, "{}", answer.json());
     answer.json()
 }
 
-fn text(why: &Value) -> &str {
+pub(super) fn text(why: &Value) -> &str {
     why["text"].as_str().unwrap()
 }
 
 /// Each call as `DEPTH CALLER>TARGET OUTCOME`, with `!` on the cause.
-fn outline(why: &Value) -> Vec<String> {
+pub(super) fn outline(why: &Value) -> Vec<String> {
     let line = |call: &Value| {
         let [caller, target, outcome] =
             ["caller", "target", "outcome"].map(|key| call[key].as_str().unwrap());
@@ -177,59 +177,6 @@ fn a_failed_call_without_baggage_is_named_as_a_possible_cause() {
         .unwrap();
     assert_has(text(&mesh.json(&["why", other])), "act-alone");
     assert!(!text(&why(&ada, &event)).contains("payments"));
-}
-
-#[test]
-fn a_call_that_a_crash_of_the_mesh_cut_off_says_so_to_its_caller() {
-    let mut mesh = Mesh::with(setup("audit: {strict: true}", ""));
-    let planner = Relay::join(&mesh, "planner");
-    let message = kgents_tests::http::message("hold");
-    let ada = mesh.client_of("ada");
-    let _call = ada
-        .rpc_request("/agents/planner", "SendMessage", &message)
-        .start();
-    planner.baggage(0);
-    mesh.kill();
-    mesh.up();
-    let trail = mesh.json(&["audit", "tail"])["events"].take();
-    let mut records = trail.as_array().unwrap().iter();
-    let event = records.find_map(|it| it["event"].as_str()).unwrap();
-    assert_has(
-        text(&why(&mesh.client_of("ada"), event)),
-        "The mesh restarted",
-    );
-    let of_another = mesh.client_of("bob").get(&format!("/v1/why?id={event}"));
-    assert_eq!(of_another.status, 422);
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_call_that_a_crash_cut_off_is_found_by_its_trace_and_has_a_cause() {
-    const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
-    let mut mesh = Mesh::with(setup("audit: {strict: true}", ""));
-    let planner = Relay::join(&mesh, "planner");
-    let message = kgents_tests::http::message("hold");
-    let _call = mesh
-        .client_of("ada")
-        .rpc_request("/agents/planner", "SendMessage", &message)
-        .header("traceparent", &format!("00-{TRACE}-00f067aa0ba902b7-00"))
-        .start();
-    planner.baggage(0);
-    mesh.kill();
-    mesh.up();
-    // More events than the mesh keeps in memory.
-    let operator = mesh.client();
-    for _ in 0..1001 {
-        operator.get("/v1/agents/planner");
-    }
-    for asker in [operator, mesh.client_of("ada")] {
-        let explained = why(&asker, TRACE);
-        assert_eq!(explained["cause"]["step"], "mesh", "{explained}");
-        assert_has(text(&explained), "The mesh restarted");
-    }
-    let of_another = mesh.client_of("bob").get(&format!("/v1/why?id={TRACE}"));
-    assert_has(of_another.text(), &format!("`{TRACE}`"));
-    assert_eq!(of_another.status, 422);
 }
 
 #[test]

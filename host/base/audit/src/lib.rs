@@ -30,10 +30,10 @@
 //! - Routing history is a separate log: it needs scores, may lose a moment, and expires.
 //! - Records are JSON: a sync costs far more than encoding, and a damaged file stays readable
 //!   with `jq`, after `zstdcat` if it is compressed.
-//! - An intent waits up to 2 ms to share the sync of its outcome. A group wakes one waiter,
-//!   which wakes the rest, because a wake from outside the runtime is a system call.
-//! - Under load a group waits for the calls in flight, also for up to 2 ms. The sync is most of
-//!   a group's cost, and the check that the segment is in place about 1 %.
+//! - A group wakes one waiter, which wakes the rest, because a wake from outside the runtime is a
+//!   system call.
+//! - Under load a group waits up to 2 ms for as many callers as the last one had. The sync is most
+//!   of a group's cost, and the check that the segment is in place about 1 %.
 //! - Records older than a minute without a signed head count as damage. Otherwise deleting the
 //!   heads would make any rewrite verify.
 //! - Signed notes are written here, since the `signed_note` crate would add a second Ed25519.
@@ -108,7 +108,7 @@ pub use merkle::to_hex;
 pub use note::{Head, NoteError, VerifierKey};
 pub use position::Position;
 pub use record::needs_escaping;
-pub use record::{Intent, Outcome, Record};
+pub use record::{Intent, IntentDetails, Outcome, Record};
 pub use recovery::Recovery;
 pub use replay::{Bookmark, Replay, replay};
 pub use sealed::Sealed;

@@ -12,9 +12,14 @@ impl AgentAuditEvent {
     /// The party that controls the sidecar of an event: its namespace with a leading dot, or else its
     /// agent. A tenant can create any number of identities.
     pub fn reporter(&self) -> Option<&str> {
+        self.sidecar_identity().map(owner)
+    }
+
+    /// The name of the identity whose sidecar recorded the event.
+    pub(crate) fn sidecar_identity(&self) -> Option<&str> {
         // The nucleus accepts only the identity's name, a hyphen and eight bytes as a sidecar's id.
         let id = self.metadata.recorded_by.as_deref()?;
-        Some(owner(id.get(..id.len().saturating_sub(9)).unwrap_or(id)))
+        Some(id.get(..id.len().saturating_sub(9)).unwrap_or(id))
     }
 
     /// The party that can cause any number of such events: the caller, named as by

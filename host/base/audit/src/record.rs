@@ -2,9 +2,10 @@
 //! that must be exactly as durable as the entry.
 
 mod encode;
+mod intent;
 
 pub use encode::needs_escaping;
-use kgents_types::audit::ActionType;
+pub use intent::{Intent, IntentDetails};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use smol_str::SmolStr;
@@ -23,27 +24,6 @@ pub enum Record {
     Intent(Intent),
     /// An interaction ended.
     Outcome(Outcome),
-}
-
-/// Announces an interaction. If no outcome follows, the log reports it as `unknown`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Intent {
-    /// The name that the event will have.
-    pub event: SmolStr,
-    /// When it began, in milliseconds since the Unix epoch.
-    pub timestamp_ms: u64,
-    /// The caller's SPIFFE id.
-    pub svid: SmolStr,
-    /// The operation, as in `spec.action.type`.
-    pub action: ActionType,
-    /// The agent or thing acted upon.
-    pub target: SmolStr,
-    /// The trace that its caller named, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trace_id: Option<SmolStr>,
-    /// Opaque state that must survive a crash from here on, such as the reserved budget.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub carried: Option<Box<RawValue>>,
 }
 
 /// An interaction ended.
@@ -185,6 +165,7 @@ pub(crate) fn name_in(bytes: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use kgents_types::audit::ActionType;
     use proptest::prelude::*;
 
     use super::*;
@@ -237,6 +218,7 @@ mod tests {
                 action: ActionType::Invoke,
                 target: target.into(),
                 trace_id: None,
+                details: None,
                 carried: None,
             })
         };
@@ -273,7 +255,7 @@ mod tests {
 
         #[test]
         fn any_intent_round_trips(event in "\\PC{1,20}", at in any::<u64>(), target in "\\PC*") {
-            let intent = Intent { event: event.into(), timestamp_ms: at, svid: target.as_str().into(), action: "X".into(), target: target.into(), trace_id: None, carried: None };
+            let intent = Intent { event: event.into(), timestamp_ms: at, svid: target.as_str().into(), action: "X".into(), target: target.into(), trace_id: None, details: None, carried: None };
             let mut bytes = Vec::new();
             Record::Intent(intent.clone()).encode(&mut bytes).unwrap();
             let Record::Intent(decoded) = Record::decode(&bytes).unwrap() else { panic!("an intent was written") };

@@ -98,11 +98,6 @@ impl Store {
         self.carried.tree.size()
     }
 
-    /// Number of durable intents that have no outcome yet.
-    pub(crate) fn open_intents(&self) -> u64 {
-        self.carried.open.count()
-    }
-
     pub(crate) fn head(&self) -> Option<&Head> {
         self.carried.head.as_ref()
     }

@@ -22,17 +22,23 @@ const READ_BYTES: u64 = 1 << 20;
 
 /// An audit trail, for reading. Cheap to clone. A path converts into the trail in that folder.
 #[derive(Clone)]
-pub struct Trail(Arc<dyn Disk>);
+pub struct Trail {
+    disk: Arc<dyn Disk>,
+    has_crashed: bool,
+}
 
 impl From<Arc<dyn Disk>> for Trail {
     fn from(disk: Arc<dyn Disk>) -> Self {
-        Self(disk)
+        Self {
+            disk,
+            has_crashed: false,
+        }
     }
 }
 
 impl From<&Path> for Trail {
     fn from(folder: &Path) -> Self {
-        Self(Arc::new(FsDisk::read_only(folder)))
+        Self::from(Arc::new(FsDisk::read_only(folder)) as Arc<dyn Disk>)
     }
 }
 
@@ -52,7 +58,22 @@ impl Trail {
     /// Its files.
     #[must_use]
     pub fn disk(&self) -> &dyn Disk {
-        &*self.0
+        &*self.disk
+    }
+
+    /// Notes that its writer has crashed and not started again, which no record says yet.
+    #[must_use]
+    pub fn after_crash(self) -> Self {
+        Self {
+            has_crashed: true,
+            ..self
+        }
+    }
+
+    /// See [`Self::after_crash`].
+    #[must_use]
+    pub const fn has_crashed(&self) -> bool {
+        self.has_crashed
     }
 
     /// Checks that its folder exists.
@@ -60,17 +81,17 @@ impl Trail {
     /// # Errors
     /// [`Error::Absent`] if it does not, and [`Error::DiskFailed`] if it cannot be listed.
     pub fn require(&self) -> Result<(), Error> {
-        match self.0.list() {
+        match self.disk.list() {
             Ok(_) => Ok(()),
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
             {
                 Err(Error::Absent {
-                    dir: self.0.place(),
+                    dir: self.disk.place(),
                     file: VERIFIER_FILE,
                 })
             }
-            Err(error) => Err(Failure::new("list", &self.0.place(), error).into()),
+            Err(error) => Err(Failure::new("list", &self.disk.place(), error).into()),
         }
     }
 
@@ -90,7 +111,7 @@ impl Trail {
     /// # Errors
     /// As [`replay()`].
     pub fn replay(&self, from: Position) -> Result<Replay, Error> {
-        replay(Arc::clone(&self.0), from)
+        replay(Arc::clone(&self.disk), from)
     }
 
     /// Opens one of its files as it was written, so a compressed segment reads as a plain one.
@@ -99,8 +120,8 @@ impl Trail {
     /// If the file is missing or cannot be read.
     pub fn open_file(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         match parse_name(name) {
-            Some((_, Part::Log)) => Ok(Box::new(SegmentFile::open(Arc::clone(&self.0), name)?)),
-            _ => self.0.open(name),
+            Some((_, Part::Log)) => Ok(Box::new(SegmentFile::open(Arc::clone(&self.disk), name)?)),
+            _ => self.disk.open(name),
         }
     }
 
@@ -156,7 +177,7 @@ impl Cursor {
         }
         let from = Position::at(self.next.max(first_kept(disk, None)?));
         let mut records =
-            Replay::new(Arc::clone(&trail.0), self.spans.clone(), from).resuming(self.bookmark);
+            Replay::new(Arc::clone(&trail.disk), self.spans.clone(), from).resuming(self.bookmark);
         while let Some((position, record)) = records.next().transpose()? {
             self.next = position.next().index();
             self.bookmark = records.bookmark();

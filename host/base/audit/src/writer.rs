@@ -13,13 +13,10 @@ use crate::store::Store;
 /// Minimum interval between idle checks of the log, which limits retries on a failing disk.
 const IDLE_MS: u64 = 100;
 
-/// How long to delay records that no caller awaits (intents), so that an intent usually shares a
-/// sync with its outcome. Most agents respond within it. It is short because a crash loses the
-/// delayed records.
+/// How long a group waits for further callers, or for any if nobody awaits its records.
 const LINGER: Duration = Duration::from_millis(2);
-/// A group of this size implies at least three concurrent calls. A sync costs about the same
-/// processor time for any number of records, so the next group waits for as many callers as were
-/// in flight, for at most [`LINGER`].
+/// A group of this size implies concurrent calls. A sync costs about the same processor time for
+/// any number of records, so the next group waits for as many callers, for at most [`LINGER`].
 const BUSY_RECORDS: u64 = 5;
 
 /// The writer's thread.
@@ -76,8 +73,7 @@ fn run(shared: &Shared, mut store: Store, head_ms: u64) {
                 let is_busy = group.count() >= BUSY_RECORDS && !has_batch;
                 write(shared, &mut store, number, &mut group);
                 if is_busy {
-                    // Not their sum: a caller that waits for its intent is in both counts.
-                    shared.lock().waiters_min = waiters.max(store.open_intents());
+                    shared.lock().waiters_min = waiters;
                 }
             }
             Work::Sign => {

@@ -322,6 +322,7 @@ mod tests {
             action: "INVOKE".into(),
             target: "parrot".into(),
             trace_id: None,
+            details: None,
             carried: None,
         }));
         log.durable(position.unwrap()).await.unwrap();

@@ -187,7 +187,8 @@ impl Folders<'_> {
             let (_, record) = item?;
             if matches!(record, Record::Intent(_)) {
                 let tokens = kgents_records::journal::reserved_tokens(&record);
-                open.insert(record.event().to_owned(), tokens);
+                // Only the first intent of a call reserves.
+                open.entry(record.event().to_owned()).or_insert(tokens);
             } else {
                 open.remove(record.event());
             }

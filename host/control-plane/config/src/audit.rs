@@ -9,9 +9,9 @@ use crate::values::{Age, Span};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Audit {
-    /// If true, the mesh writes each call to disk before it calls the agent, which adds a second
-    /// disk sync. If false, a crash can lose the record of a call in flight. With PostgreSQL, the
-    /// nucleus always acts as if this were true.
+    /// If true, a sidecar also waits until the nucleus has each record, so that a lost pod loses
+    /// none. Sidecars' calls then fail while the nucleus is down. Every process always writes a call
+    /// to its own disk before it makes the call.
     pub strict: bool,
     /// How long events are kept, such as `400d`; for ever by default.
     pub retention: Option<Age>,

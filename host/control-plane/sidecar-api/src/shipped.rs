@@ -6,7 +6,7 @@
 //! - Rejected records are replaced by a rejection event, so they do not block the sidecar's queue.
 
 use kgents_audit::event::read_timestamp;
-use kgents_audit::{AgentAuditEvent, DecisionOutcome, Outcome, Record};
+use kgents_audit::{AgentAuditEvent, DecisionOutcome, Intent, Outcome, Record};
 use kgents_peer::chain::seal::{Claim, Verified};
 use kgents_peer::messages::{CancelledCalls, StartedTasks, fingerprint};
 use kgents_peer::{identity, receipt};
@@ -196,8 +196,7 @@ impl Sender<'_> {
                 return Err(Rejection::OfOthers);
             }
             Record::Intent(intent) => {
-                // Nothing proves it, and `why` would prefer this call to the others of that trace.
-                intent.trace_id = None;
+                self.check_details(intent, evidence)?;
                 // Evaluated now, since the policies may change before a stream ends.
                 evidence.denial(&intent.target, intent.action == ActionType::Invoke, None);
                 StartedTasks::new()
@@ -229,6 +228,32 @@ impl Sender<'_> {
             .has_room(record)
             .then_some(owners)
             .ok_or(Rejection::TooManyIntents)
+    }
+
+    /// Rejects the details that only the nucleus may set, and keeps a chain as far as it is proven.
+    fn check_details(
+        &self,
+        intent: &mut Intent,
+        evidence: &mut impl Evidence,
+    ) -> Result<(), Rejection> {
+        let Some(details) = &mut intent.details else {
+            return Ok(());
+        };
+        if details.subject.is_some() || details.approval.is_some() || details.api_key.is_some() {
+            return Err(Rejection::Invalid);
+        }
+        details.cluster = None;
+        // A callee's sidecar has the proof of its caller only in the outcome.
+        if intent.svid != self.principal.svid() {
+            details.chain = None;
+        }
+        if details.chain.is_some() {
+            let mut event = intent.interrupted_event(self.cluster);
+            event.metadata.caller_unverified = false;
+            self.check_callers(&mut event, evidence);
+            intent.details.get_or_insert_default().chain = event.metadata.chain;
+        }
+        Ok(())
     }
 
     /// Overwrites the fields that the nucleus knows, and rejects fields that only the nucleus may set.

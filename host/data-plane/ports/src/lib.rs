@@ -267,7 +267,8 @@ pub type LogPosition = kgents_audit::Position;
 /// Writes the audit log, and applies the reservations and effects that its records carry.
 pub trait Audit: Send + Sync {
     /// Appends the intent of a call and makes its reservation. The intent's `carried` may hold
-    /// [`ChainEffects`].
+    /// [`ChainEffects`]. A later intent of the same event replaces the earlier one, and leaves its
+    /// reservation in place.
     ///
     /// # Errors
     /// `BudgetExhausted` if the budget does not cover the reservation, or `Unavailable` if the
@@ -304,16 +305,8 @@ pub trait Audit: Send + Sync {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Whether the latest writes failed. Every call must then wait for its intent to be durable.
-    fn is_failing(&self) -> bool;
-
     /// Whether the log's storage is known to be unusable now. The process is then not ready.
     fn is_unavailable(&self) -> bool {
-        self.is_failing()
-    }
-
-    /// Whether too many reservations are not durable yet. A call must then wait for its intent too.
-    fn is_lagging(&self) -> bool {
         false
     }
 

@@ -267,7 +267,7 @@ pub struct PolicyDecision {
     /// For `default-deny`: the permits that give such access only under a condition, which a grant
     /// would lift.
     pub conditional_permits: Vec<Arc<str>>,
-    /// Whether any of `checked` has `@audit`, which requires a durable intent before the call.
+    /// Whether any of `checked` has `@audit`, which marks the call's event.
     pub audit_required: bool,
     /// The decision with the `@shadow` policies enforced, if that differs.
     pub shadow: Option<Arc<kgents_audit::Shadow>>,

@@ -203,13 +203,6 @@ impl AdminContext {
         Ok(deciding.cloned().unwrap_or_else(PolicyDecision::none))
     }
 
-    /// Waits until the audit trail has the operation's intent, whatever the durability setting.
-    pub(crate) async fn record_intent(&self, interaction: &Interaction) -> Result<(), Failure> {
-        let audit = &self.exchange.audit;
-        let position = audit.intend(interaction.context().intent(), None)?;
-        audit.durable(position).await
-    }
-
     /// Records an event durably, and returns its name.
     pub async fn record(&self, admin_event: AdminEvent<'_>) -> Result<String, Failure> {
         self.record_with_diff(admin_event, None).await

@@ -4,7 +4,7 @@
 //! then it may still be running. A lost sidecar that reconnects ships its log, which closes its
 //! gap.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use jiff::Timestamp;
 use kgents_audit::{AgentAuditEvent, Intent, restores};
@@ -13,11 +13,14 @@ use serde::{Deserialize, Serialize};
 
 /// The state of one trail after the records so far.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Tracker {
+pub struct Tracker {
     /// Intents without an outcome, by [`Intent::key`].
     open: HashMap<String, Intent>,
     /// The intents without an outcome whose process has restarted.
     interrupted: HashMap<String, Intent>,
+    /// For each call that was cut off, the index of the record that says so.
+    #[serde(default)]
+    found_at: HashMap<String, u64>,
     /// The sidecars that have not returned, and when each was lost.
     lost: Vec<(String, Timestamp)>,
     /// The gaps that no sidecar can close.
@@ -87,13 +90,16 @@ pub struct Missing {
 }
 
 impl Tracker {
+    /// Takes the next record, if it is an intent.
     pub fn intent(&mut self, intent: Intent) {
         self.open.insert(intent.key(), intent);
     }
 
-    pub fn outcome(&mut self, event: &AgentAuditEvent, time: Timestamp) {
+    /// Takes the next record, if it is an outcome. `time` is the event's start.
+    pub fn outcome(&mut self, index: u64, event: &AgentAuditEvent, time: Timestamp) {
         let key = event.intent_key();
         let action = &event.spec.action;
+        self.found_at.remove(&*key);
         self.open
             .remove(&*key)
             .or_else(|| self.interrupted.remove(&*key));
@@ -114,19 +120,52 @@ impl Tracker {
             return;
         }
         match (&action.kind, about) {
-            (ActionType::Recover, _) => self.interrupted.extend(
-                self.open
-                    .extract_if(|_, intent| intent.sidecar() == *recorder),
-            ),
-            (ActionType::Gap, Some(id)) => self.lost.push((id.to_owned(), time)),
+            (ActionType::Recover, _) => {
+                let names: Option<HashSet<&str>> =
+                    action.diff.as_ref().map(|diff| diff.lines().collect());
+                self.interrupt(index, |intent| {
+                    let is_named = |names: &HashSet<&str>| names.contains(intent.event.as_str());
+                    intent.sidecar() == *recorder && names.as_ref().is_none_or(is_named)
+                });
+            }
+            (ActionType::Gap, Some(id)) => {
+                self.lost.push((id.to_owned(), time));
+                let lost = self
+                    .open
+                    .iter()
+                    .filter(|(_, intent)| intent.sidecar().as_deref() == Some(id));
+                self.found_at
+                    .extend(lost.map(|(key, _)| (key.clone(), index)));
+            }
             (ActionType::Sidecar, Some(id)) if has_returned() => {
-                self.lost.retain(|(lost, _)| lost != id)
+                self.lost.retain(|(lost, _)| lost != id);
+                self.found_at.retain(|key, _| {
+                    let open = self.open.get(key);
+                    open.is_none_or(|intent| intent.sidecar().as_deref() != Some(id))
+                });
             }
             _ => {}
         }
     }
 
-    pub fn finish(self, missing: &mut Missing) {
+    /// Marks the open calls that `is_cut_off` selects, as of the record at `index`.
+    pub(crate) fn interrupt(&mut self, index: u64, is_cut_off: impl Fn(&Intent) -> bool) {
+        for (key, intent) in self.open.extract_if(|_, intent| is_cut_off(intent)) {
+            self.found_at.entry(key.clone()).or_insert(index);
+            self.interrupted.insert(key, intent);
+        }
+    }
+
+    /// The calls that a crash or the loss of a sidecar has cut off, each with the index of the record
+    /// that says so. They are in no particular order.
+    pub fn cut_off(&self) -> impl Iterator<Item = (u64, &Intent)> {
+        self.found_at.iter().filter_map(|(key, index)| {
+            let intent = self.interrupted.get(key).or_else(|| self.open.get(key))?;
+            Some((*index, intent))
+        })
+    }
+
+    pub(crate) fn finish(self, missing: &mut Missing) {
         let began =
             |intent: &Intent| Timestamp::from_millisecond(intent.timestamp_ms.cast_signed()).ok();
         missing
@@ -181,11 +220,51 @@ mod tests {
             let mut tracker = Tracker::default();
             tracker.intent(intent(owner));
             tracker.intent(intent(Some("liar")));
-            tracker.outcome(&outcome(Some("liar")), Timestamp::UNIX_EPOCH);
-            tracker.outcome(&outcome(Some("liar")), Timestamp::UNIX_EPOCH);
+            tracker.outcome(9, &outcome(Some("liar")), Timestamp::UNIX_EPOCH);
+            tracker.outcome(9, &outcome(Some("liar")), Timestamp::UNIX_EPOCH);
             assert_eq!(tracker.open.len(), 1);
-            tracker.outcome(&outcome(owner), Timestamp::UNIX_EPOCH);
+            tracker.outcome(9, &outcome(owner), Timestamp::UNIX_EPOCH);
             assert!(tracker.open.is_empty());
+        }
+    }
+
+    fn notice(kind: ActionType, target: &str, diff: Option<&str>) -> AgentAuditEvent {
+        let mut event = outcome(None);
+        event.metadata.name = "notice".into();
+        event.spec.action.kind = kind;
+        event.spec.action.target = target.into();
+        event.spec.action.diff = diff.map(str::to_owned);
+        event
+    }
+
+    #[test]
+    fn a_call_is_cut_off_from_the_end_of_its_process_until_a_late_outcome() {
+        for (sidecar, kind, target, names, is_cut_off) in [
+            (None, ActionType::Recover, "audit:log", None, true),
+            (
+                None,
+                ActionType::Recover,
+                "audit:log",
+                Some("other\nevt"),
+                true,
+            ),
+            (None, ActionType::Recover, "audit:log", Some("other"), false),
+            (Some("a"), ActionType::Recover, "audit:log", None, false),
+            (Some("a"), ActionType::Gap, "sidecar:a", None, true),
+            (Some("a"), ActionType::Gap, "sidecar:b", None, false),
+        ] {
+            let mut tracker = Tracker::default();
+            tracker.intent(intent(sidecar));
+            assert_eq!(tracker.cut_off().count(), 0);
+            tracker.outcome(7, &notice(kind, target, names), Timestamp::UNIX_EPOCH);
+            let found: Vec<u64> = tracker.cut_off().map(|(index, _)| index).collect();
+            assert_eq!(
+                found,
+                Vec::from_iter(is_cut_off.then_some(7)),
+                "{target} {names:?}"
+            );
+            tracker.outcome(8, &outcome(sidecar), Timestamp::UNIX_EPOCH);
+            assert_eq!(tracker.cut_off().count(), 0);
         }
     }
 }

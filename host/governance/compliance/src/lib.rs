@@ -31,7 +31,7 @@ pub mod tree;
 pub use anomalies::Anomaly;
 pub use error::Error;
 pub use filter::{CallerFilter, Filter};
-pub use gaps::Missing;
+pub use gaps::{Missing, Tracker};
 pub use live::LiveDetector;
 pub use period::Period;
 pub use report::{Cache, Report, Settings};

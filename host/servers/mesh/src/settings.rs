@@ -81,7 +81,6 @@ pub(crate) fn nucleus(
             .fallback
             .as_ref()
             .map(|name| name.get().to_owned()),
-        strict: config.mesh.audit.strict,
         owner_retention: owner_retention(config),
         approval_ttl: config.mesh.approvals.ttl.get(),
         approval_wait: config.mesh.approvals.wait.get(),

@@ -167,7 +167,8 @@ impl Nucleus {
         loop {
             ticks.tick().await;
             let interrupted = self.journal.expire_standbys(STANDBY_SILENT_CHECKS);
-            self.exchange.note_interrupted(&self.svid, interrupted);
+            self.exchange
+                .note_interrupted_events(&self.svid, &interrupted);
             self.checkpoint().await;
             let agents = self.registry.directory().len();
             self.exchange.metrics.count_agents(agents);

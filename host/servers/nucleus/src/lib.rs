@@ -310,11 +310,13 @@ impl Nucleus {
             },
             cluster: settings.cluster,
             region: settings.locality.region,
-            // A replica that no longer leads must not forward a call.
-            strict: settings.strict || settings.state.database().is_some(),
         });
         let svid = nucleus_id(&settings.trust_domain);
-        exchange.note_interrupted(&svid, state.interrupted);
+        if state.interrupted.spares_others {
+            exchange.note_interrupted_events(&svid, &state.interrupted.events);
+        } else {
+            exchange.note_interrupted(&svid, state.interrupted.events.len());
+        }
         Ok(Self {
             state: settings.state.clone(),
             registrar: Registrar::new(Arc::clone(&state.registry), Arc::clone(&upstream) as _),

@@ -42,9 +42,6 @@ pub struct Settings {
     pub locality: pipeline::Locality,
     /// The agent for queries that match no other.
     pub fallback: Option<String>,
-    /// Whether an intent must be durable in the audit log before the call proceeds. Always so
-    /// with a database.
-    pub strict: bool,
     /// How long the owners of tasks and conversations are kept.
     pub owner_retention: Retention,
     /// How long a call may wait for approval, and how long its approval is valid.

@@ -37,8 +37,14 @@ pub(super) struct State {
     pub(super) catalog: Arc<LocalCatalog>,
     pub(super) tasks: Arc<Tasks>,
     pub(super) log: Log,
-    /// The number of intents in the log that have no outcome.
-    pub(super) interrupted: usize,
+    pub(super) interrupted: Interrupted,
+}
+
+/// The calls that have no outcome at a start, and that no other replica or sidecar serves.
+pub(super) struct Interrupted {
+    pub events: Vec<String>,
+    /// Whether standbys still serve other calls.
+    pub spares_others: bool,
 }
 
 impl State {
@@ -103,7 +109,7 @@ impl State {
             Arc::clone(&tasks),
             settings.fallback.take(),
         ));
-        let interrupted = count_interrupted(&open_intents, &journal);
+        let interrupted = find_interrupted(&open_intents, &journal);
         let state = Self {
             store,
             authority: Arc::new(authority),
@@ -227,17 +233,19 @@ fn open_log(
     Ok((log, recovery.open_intents))
 }
 
-/// Counts the intents without an outcome whose calls no other replica or sidecar serves.
-fn count_interrupted(open_intents: &[kgents_audit::Intent], journal: &Journal) -> usize {
-    let count = open_intents
+fn find_interrupted(open_intents: &[kgents_audit::Intent], journal: &Journal) -> Interrupted {
+    let cut_off = open_intents
         .iter()
-        .filter(|it| !journal.may_be_running(it))
-        .count();
-    if count > 0 {
+        .filter(|intent| !journal.may_be_running(intent));
+    let events: Vec<String> = cut_off.map(|intent| intent.event.to_string()).collect();
+    if !events.is_empty() {
         tracing::warn!(
-            count,
+            count = events.len(),
             "found interrupted interactions; the audit trail shows their outcome as unknown"
         );
     }
-    count
+    Interrupted {
+        events,
+        spares_others: !journal.busy_standbys().is_empty(),
+    }
 }

@@ -6,7 +6,6 @@ use crate::leases::Leases;
 use crate::shipper::Shipper;
 use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Intent, Log, Record};
-use kgents_budget::lease::UNLOGGED_TOKENS_MAX;
 use kgents_peer::messages::{CancelledCalls, StartedTasks};
 use kgents_ports::{Audit, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
@@ -106,12 +105,8 @@ impl Audit for Journal {
         })
     }
 
-    fn is_failing(&self) -> bool {
+    fn is_unavailable(&self) -> bool {
         self.log.is_failing()
-    }
-
-    fn is_lagging(&self) -> bool {
-        !self.is_inbound && self.leases.unlogged_tokens(self.log.records()) > UNLOGGED_TOKENS_MAX
     }
 
     fn input_hash(&self, input: &[u8]) -> smol_str::SmolStr {

@@ -17,7 +17,6 @@ use kgents_types::caller::display_account;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use smol_str::SmolStr;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -43,8 +42,6 @@ struct State {
     wallet: Wallet,
     /// The reservations of calls in flight, by event.
     open: foldhash::HashMap<SmolStr, u64>,
-    /// The log index and tokens of recent reservations, oldest first.
-    logged: VecDeque<(u64, u64)>,
     /// The last balance of the previous process, until the nucleus has it.
     previous: Option<Balance>,
     /// The lease that the file names, once this process has written it.
@@ -71,7 +68,6 @@ impl Leases {
         let state = State {
             wallet: Wallet::new(lease),
             open: Default::default(),
-            logged: VecDeque::new(),
             previous,
             stored: None,
             is_short: false,
@@ -102,17 +98,7 @@ impl Leases {
         if state.wallet.reserve(tokens) {
             state.open.insert(event, tokens);
             // If this fails, the outcome that follows ends the reservation.
-            let place = append(state.wallet.balance())?;
-            // A failed write frees its indices. This balance includes those reservations.
-            while state
-                .logged
-                .back()
-                .is_some_and(|(index, _)| *index >= place.index())
-            {
-                state.logged.pop_back();
-            }
-            state.logged.push_back((place.index(), tokens));
-            return Ok(place);
+            return append(state.wallet.balance());
         }
         let available = state.wallet.available();
         let account = display_account(&state.account);
@@ -157,13 +143,6 @@ impl Leases {
         }
         state.wallet.settle(reserved, used, self.now_ms());
         append(Some(state.wallet.balance()))
-    }
-
-    /// The tokens of the reservations that are not among the first `durable` records of the log.
-    pub fn unlogged_tokens(&self, durable: u64) -> u64 {
-        let logged = &mut self.state.lock().logged;
-        logged.retain(|(index, _)| *index >= durable);
-        logged.iter().map(|(_, tokens)| tokens).sum()
     }
 
     pub fn is_reserved(&self, event: &str) -> bool {

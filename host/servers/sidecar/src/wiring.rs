@@ -180,7 +180,6 @@ impl Wiring {
             },
             cluster: settings.cluster.clone(),
             region: settings.locality.region.clone(),
-            strict: settings.strict,
         });
         Ok(HttpHandler {
             exchange,

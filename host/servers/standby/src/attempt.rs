@@ -187,16 +187,14 @@ impl Drop for Attempt {
 
 impl Audit for Attempt {
     fn intend(&self, intent: Intent, reserve: Option<Reservation>) -> Result<LogPosition, Failure> {
-        if self
-            .shared
-            .view
-            .for_leader
-            .read()
-            .contains(intent.target.as_str())
-        {
-            return Err(self.leave_to_leader("only the leader calls this agent"));
+        // A call that has begun here can have a second intent.
+        if self.tracker.progress.borrow().stage != Stage::Recorded {
+            let for_leader = &self.shared.view.for_leader;
+            if for_leader.read().contains(intent.target.as_str()) {
+                return Err(self.leave_to_leader("only the leader calls this agent"));
+            }
+            debug!(agent = %intent.target, "serving the call on this standby");
         }
-        debug!(agent = %intent.target, "serving the call on this standby");
         let reserve = reserve.map(|wanted| (self.tracker.basis.principal.clone(), wanted));
         self.record(Record::Intent(intent, reserve))
     }
@@ -220,10 +218,6 @@ impl Audit for Attempt {
             self.durable(self.enqueue(vec![Note::StoreOwners], None)?)
                 .await
         })
-    }
-
-    fn is_failing(&self) -> bool {
-        false
     }
 
     fn is_handed_over(&self) -> bool {

@@ -334,6 +334,7 @@ mod tests {
             action: "INVOKE".into(),
             target: "x".repeat(target_bytes).into(),
             trace_id: None,
+            details: None,
             carried: None,
         };
         let queued = Queued {

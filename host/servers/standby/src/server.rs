@@ -175,7 +175,6 @@ impl Server {
             delegation,
             cluster: parts.cluster,
             region: parts.region,
-            strict: true,
         });
         let synced = shared.view.synced.subscribe();
         let hold_max = shared.link.hold_max;

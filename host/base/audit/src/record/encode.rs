@@ -23,6 +23,7 @@ pub(super) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
             action,
             target,
             trace_id,
+            details,
             carried,
         }) => {
             json.text(r#"{"intent":{"event":"#, event)?;
@@ -31,6 +32,7 @@ pub(super) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
             json.text(r#","action":"#, action.as_str())?;
             json.text(r#","target":"#, target)?;
             json.optional(r#","trace_id":"#, trace_id.as_ref())?;
+            json.optional(r#","details":"#, details.as_ref())?;
             carried
         }
         Record::Outcome(Outcome { event, carried }) => {
@@ -289,6 +291,7 @@ mod tests {
             json!({ "outcome": { "event": event, "?carried": { "task": "?" } } }),
             json!({ "intent": {
                 "event": "?", "timestamp_ms": 1, "svid": "?", "action": "?", "target": "?", "?carried": ["?"],
+                "?details": { "method": "?", "input_hash": "?", "?tool": "?" },
             } }),
         ]
     }

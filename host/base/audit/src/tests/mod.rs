@@ -52,6 +52,7 @@ fn intent(number: usize) -> Record {
         action: "INVOKE".into(),
         target: "l-gent".into(),
         trace_id: None,
+        details: None,
         carried: None,
     })
 }

@@ -7,6 +7,7 @@ use kgents_audit::event::GENERATED;
 use kgents_audit::{
     Action, ActionType, AgentAuditEvent, Cursor, DecisionOutcome, Error, Record, Trail, timestamp,
 };
+use kgents_types::audit::Reason;
 use kgents_types::caller::{display, display_name, display_path};
 use serde::Serialize;
 
@@ -211,7 +212,9 @@ fn names_change(event: &AgentAuditEvent) -> bool {
 fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String {
     let spec = &event.spec;
     let time = style.dim(&format!("{:>12}", format_time(&spec.timestamp, now_ms)));
+    let is_cut_off = spec.decision.reason == Some(Reason::Interrupted);
     let outcome = match spec.decision.outcome {
+        _ if is_cut_off => style.yellow("unknown"),
         // Only the wait was allowed. The call has its own event if it is approved.
         DecisionOutcome::Allowed if spec.action.kind == ActionType::HoldCall => {
             style.yellow("held   ")
@@ -279,8 +282,10 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
             facts.push(format!("{verb} by {} ({})", rule.name, what.join(", ")));
         }
     }
-    facts.push(format!("by {}", spec.decision.policy));
-    facts.push(format!("{} ms", spec.decision.latency_ms));
+    if !is_cut_off {
+        facts.push(format!("by {}", spec.decision.policy));
+        facts.push(format!("{} ms", spec.decision.latency_ms));
+    }
     facts.push(event.metadata.name.to_string());
     format!(
         "{time}  {outcome}  {}  {}",

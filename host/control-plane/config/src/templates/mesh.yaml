@@ -64,11 +64,6 @@ cards:
   # true omits the fields for A2A 0.3 clients from served cards.
   omit_legacy: false
 
-# `strict: true` syncs the intent record to disk before each agent call, which costs a
-# second disk sync. The outcome of an answered call is on disk either way.
-audit:
-  strict: false
-
 # A task that nobody has used for this long can no longer be read through the mesh.
 owners:
   retention: 30d

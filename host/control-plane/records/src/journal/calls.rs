@@ -198,10 +198,6 @@ impl Audit for Journal {
         })
     }
 
-    fn is_failing(&self) -> bool {
-        self.log.is_failing()
-    }
-
     fn is_unavailable(&self) -> bool {
         self.log.is_unavailable()
     }

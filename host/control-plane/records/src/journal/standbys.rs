@@ -194,8 +194,8 @@ impl Journal {
     }
 
     /// Charges the reservations of standbys that have not been heard from in `checks_max` calls of
-    /// this function. Returns the number of their calls. A late outcome is still recorded.
-    pub fn expire_standbys(&self, checks_max: u32) -> usize {
+    /// this function. Returns the events of their calls. A late outcome is still recorded.
+    pub fn expire_standbys(&self, checks_max: u32) -> Vec<String> {
         let now_ms = self.clock.now_ms();
         let state = &mut *self.state.lock();
         let events = state.standbys.expire(checks_max);
@@ -204,7 +204,7 @@ impl Journal {
                 state.charge_interrupted(event, reservation, now_ms);
             }
         }
-        events.len()
+        events
     }
 }
 

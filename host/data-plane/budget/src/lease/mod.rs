@@ -44,10 +44,6 @@ pub struct Report {
     pub in_doubt: Option<u64>,
 }
 
-/// The most tokens that a sidecar's calls may reserve ahead of its durable log: 32 calls at the
-/// default reservation. Further calls wait for the disk.
-pub const UNLOGGED_TOKENS_MAX: u64 = 3200;
-
 /// The state of a wallet, which a sidecar logs with each reservation and settlement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balance {
@@ -62,7 +58,8 @@ pub struct Balance {
 }
 
 impl Balance {
-    /// The report that ends the lease of a process whose log ends with this balance.
+    /// The report that ends the lease of a process whose log ends with this balance. No call leaves
+    /// before its reservation is in the log.
     pub fn final_report(self) -> Report {
         Report {
             lease: self.lease,
@@ -70,7 +67,7 @@ impl Balance {
             granted: 1,
             used: self.used,
             calls: self.calls,
-            in_doubt: Some(self.reserved.saturating_add(UNLOGGED_TOKENS_MAX)),
+            in_doubt: Some(self.reserved),
             ..Report::default()
         }
     }

@@ -2,7 +2,7 @@
 
 use kgents_ports::principal::Principal;
 
-use super::{Answer, Balance, Grant, LeaseLimits, Report, UNLOGGED_TOKENS_MAX, Wallet};
+use super::{Answer, Balance, Grant, LeaseLimits, Report, Wallet};
 use crate::{Budget, Ledger, MESH_ACCOUNT, Window};
 
 const SIDECARS: usize = 30;
@@ -80,13 +80,6 @@ fn simulate(seed: u64, has_faults: bool) -> u64 {
             // Calls in flight may use all that they reserved.
             spent += sidecar.calls.iter().sum::<u64>();
             let logged = sidecar.previous.unwrap_or(sidecar.wallet.balance());
-            // A call whose intent was not yet durable may have used its reservation too.
-            let unlogged = random.u64(..=UNLOGGED_TOKENS_MAX);
-            spent += if sidecar.wallet.reserve(unlogged) {
-                unlogged
-            } else {
-                0
-            };
             let has_folder = random.u8(..4) > 0;
             *sidecar = started(&mut random);
             sidecar.previous = has_folder.then_some(logged);
@@ -283,7 +276,7 @@ fn a_final_report_settles_a_lease_once_even_after_a_write_off() {
                 .iter()
                 .for_each(|entry| replayed.replay(entry, 0));
             assert_eq!(answer, Answer::Closed);
-            assert_eq!(balance(&ledger), [7100 + UNLOGGED_TOKENS_MAX, 0]);
+            assert_eq!(balance(&ledger), [7100, 0]);
             assert_eq!(replayed, ledger);
         }
     }

@@ -2,6 +2,7 @@
 //! on tasks and those of the control plane.
 
 use super::{Exchange, Interaction, Refusal};
+use crate::request_path::admission::budget::write_intent;
 use kgents_directory::Agent;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Item, PolicyDecision, PolicyRequest, Route, RuleDenial, Verdict};
@@ -149,10 +150,10 @@ impl Exchange {
             .record_route(&mut interaction.context, principal, text, route);
     }
 
-    /// Writes the intent of a call that reserves no tokens.
+    /// Writes the intent of a call that reserves no tokens, and waits until it is durable.
     pub async fn intend(&self, interaction: &Interaction) -> Result<(), Failure> {
-        let is_capped = interaction.under_cap.is_some();
-        self.intents().write(&interaction.context, is_capped).await
+        let written = write_intent(&*self.audit, &self.cluster, &interaction.context).await;
+        written.map_err(Failure::undelivered)
     }
 
     /// Describes an item as policies would see it in a call, from the cached list of tools. `on_name` is

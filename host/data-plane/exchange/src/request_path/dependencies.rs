@@ -124,6 +124,4 @@ pub struct Parts {
     pub cluster: String,
     /// Its region.
     pub region: Option<String>,
-    /// Whether the intent record must be durable before the call is made.
-    pub strict: bool,
 }

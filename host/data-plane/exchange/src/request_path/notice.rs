@@ -12,6 +12,9 @@ use kgents_types::audit::{ActionType, Method, Reason};
 use kgents_types::caller::recorded_name;
 use tokio::time::Instant;
 
+/// The most event names in one `RECOVER` event, which keeps its record at about 64 KiB.
+const INTERRUPTED_NAMES_MAX: usize = 2048;
+
 /// The contents of such an event.
 #[derive(Clone, Debug)]
 pub struct Notice<'a> {
@@ -76,11 +79,21 @@ impl Exchange {
     }
 
     /// Audits that the process `svid` has restarted, and that its log has `count` intents without
-    /// an outcome. Reports then treat those calls as ended. Call it before the first request.
+    /// an outcome. Readers then treat those calls as cut off. Call it before the first request.
     pub fn note_interrupted(&self, svid: &str, count: usize) {
-        if count == 0 {
-            return;
+        if count > 0 {
+            self.note_recovery(svid, count, None);
         }
+    }
+
+    /// Like [`Self::note_interrupted`], for only the calls of these events. Others are still running.
+    pub fn note_interrupted_events(&self, svid: &str, events: &[String]) {
+        for events in events.chunks(INTERRUPTED_NAMES_MAX) {
+            self.note_recovery(svid, events.len(), Some(events.join("\n")));
+        }
+    }
+
+    fn note_recovery(&self, svid: &str, count: usize, names: Option<String>) {
         let mut event = self.event(Notice {
             kind: ActionType::Recover,
             svid,
@@ -90,6 +103,7 @@ impl Exchange {
             reason: None,
         });
         event.spec.action.method = Method::Recovery;
+        event.spec.action.diff = names;
         // The adapter logs a failure, and the next start tries again.
         let _ = self.audit.conclude(event, Effects::default());
     }

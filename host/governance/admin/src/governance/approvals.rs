@@ -158,7 +158,7 @@ impl ApprovalService {
             interaction.set_operation(kgents_audit::Action::CANCELLED.to_owned());
         }
         // No call may run on a decision that the trail knows nothing of.
-        self.context.record_intent(interaction).await?;
+        self.context.exchange.intend(interaction).await?;
         let store = Arc::clone(&self.store);
         let id = call.id.clone();
         let by = caller(principal);

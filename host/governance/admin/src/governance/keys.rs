@@ -109,7 +109,7 @@ impl KeyService {
         } else {
             format!("{} in {}", key.subject, key.groups.join(" "))
         });
-        self.context.record_intent(interaction).await
+        self.context.exchange.intend(interaction).await
     }
 }
 

@@ -82,7 +82,7 @@ impl UserService {
         interaction.set_operation(self.describe(&user, &found.description()));
         let changing = self.changing.lock().await;
         let change = self.next_change(principal, &user, true, request.asked_ms)?;
-        self.context.record_intent(interaction).await?;
+        self.context.exchange.intend(interaction).await?;
         let keys = Arc::clone(&self.keys);
         let ids = user.ids.clone();
         let stored = change.clone();
@@ -138,7 +138,7 @@ impl UserService {
         let items = if request.new_owner { "; new owner" } else { "" };
         let description = self.describe(&user, items);
         interaction.set_operation(description.clone());
-        self.context.record_intent(interaction).await?;
+        self.context.exchange.intend(interaction).await?;
         if request.new_owner {
             self.release_names(&user, &request.user).await?;
         }

@@ -1,6 +1,7 @@
 //! Serves the audit trail: its latest events, its files, and reports.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -110,6 +111,7 @@ pub(crate) async fn search(
 }
 
 /// Searches the records from `after` on, newest first, for events that match `filter` and `is_wanted`.
+/// A call that was cut off has the place of the record that reports the crash.
 pub(crate) async fn find(
     handles: &Arc<Handles>,
     follower: &Arc<Follower>,
@@ -135,6 +137,8 @@ pub(crate) async fn find(
             complete: true,
             events: Vec::new(),
         };
+        // Newest first, each with its index.
+        let mut matches: Vec<(u64, AgentAuditEvent)> = Vec::new();
         let mut end = log.records();
         if !follower.read_batch().unwrap_or(true) {
             let state = follower.state.lock();
@@ -143,13 +147,8 @@ pub(crate) async fn find(
                 .iter()
                 .rev()
                 .take_while(|(index, _)| *index >= after);
-            found.events.extend(
-                recent
-                    .map(|(_, event)| &**event)
-                    .filter(|event| is_match(event))
-                    .take(limit)
-                    .cloned(),
-            );
+            let recent = recent.filter(|(_, event)| is_match(event)).take(limit);
+            matches.extend(recent.map(|(index, event)| (*index, (**event).clone())));
             found.next = state.next;
             end = state.recent.front().map_or(state.next, |(index, _)| *index);
         }
@@ -162,7 +161,7 @@ pub(crate) async fn find(
             let first = segment.first.max(after);
             let last = segment.end.unwrap_or(end).min(end);
             found.complete = began.elapsed() < SEARCH_TIME;
-            if found.events.len() >= limit || first >= last || !found.complete {
+            if matches.len() >= limit || first >= last || !found.complete {
                 break;
             }
             let mut latest = VecDeque::new();
@@ -171,17 +170,18 @@ pub(crate) async fn find(
                 .replay(Position::at(first))
                 .take((last - first) as usize)
             {
-                if let (_, Record::Outcome(outcome)) = item.map_err(unavailable)? {
+                if let (position, Record::Outcome(outcome)) = item.map_err(unavailable)? {
                     is_before = Some(
                         is_before != Some(false)
                             && row(&outcome.event)
                                 .is_some_and(|row| filter.period.starts_after(row.time)),
                     );
-                    latest.extend(Some(*outcome.event).filter(is_match));
-                    latest.drain(..latest.len().saturating_sub(limit - found.events.len()));
+                    let event = Some(*outcome.event).filter(is_match);
+                    latest.extend(event.map(|event| (position.index(), event)));
+                    latest.drain(..latest.len().saturating_sub(limit - matches.len()));
                 }
             }
-            found.events.extend(latest.into_iter().rev());
+            matches.extend(latest.into_iter().rev());
             // A segment may hold nothing but old events that a sidecar shipped late.
             let is_signed_before = || {
                 let signed = log.signed_ms(segment.number).ok().flatten();
@@ -191,10 +191,33 @@ pub(crate) async fn find(
                 break;
             }
         }
-        found.events.reverse();
+        let cut_off = cut_off_calls(&handles, &follower, after..found.next);
+        matches.extend(cut_off.into_iter().filter(|(_, event)| is_match(event)));
+        matches.sort_by(|(index, event), (other_index, other)| {
+            (index, &event.spec.timestamp).cmp(&(other_index, &other.spec.timestamp))
+        });
+        let older = matches.len().saturating_sub(limit);
+        found
+            .events
+            .extend(matches.into_iter().skip(older).map(|(_, event)| event));
         Ok(found)
     })
     .await
+}
+
+/// The events of the calls that these records report as cut off, each with its record's index.
+fn cut_off_calls(
+    handles: &Handles,
+    follower: &Follower,
+    records: Range<u64>,
+) -> Vec<(u64, AgentAuditEvent)> {
+    let state = follower.state.lock();
+    state
+        .unfinished
+        .cut_off()
+        .filter(|(index, _)| records.contains(index))
+        .map(|(index, intent)| (index, intent.interrupted_event(handles.context.cluster())))
+        .collect()
 }
 
 fn row(event: &AgentAuditEvent) -> Option<Row<'_>> {

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use kgents_audit::calls::Calls;
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, Bookmark, Outcome, Record};
-use kgents_compliance::{Anomaly, LiveDetector, Row};
+use kgents_compliance::{Anomaly, LiveDetector, Row, Tracker};
 use kgents_directory::Directory;
 use kgents_ports::audience::Audience;
 use kgents_ports::lineage::Lineage;
@@ -22,7 +22,6 @@ use prometheus_client::metrics::family::Family;
 use crate::monitor::findings::{Finding, Findings};
 use crate::monitor::outcomes::{Outcomes, Scarce};
 use crate::monitor::prices::Unpriced;
-use crate::monitor::unfinished::Unfinished;
 use crate::monitor::{Handles, tool_changes};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -79,7 +78,8 @@ pub(crate) struct State {
     /// When the end of the trail was last reached.
     pub current_ms: Option<u64>,
     pub findings: Findings,
-    pub unfinished: Unfinished,
+    /// The calls without an outcome.
+    pub unfinished: Tracker,
 }
 
 /// Converts milliseconds since the Unix epoch to a timestamp.
@@ -101,7 +101,7 @@ impl Follower {
             recent: VecDeque::new(),
             current_ms: None,
             findings: Findings::default(),
-            unfinished: Unfinished::default(),
+            unfinished: Tracker::default(),
         };
         let reader = Reader {
             bookmark: None,
@@ -173,17 +173,24 @@ impl Follower {
             let mut state = self.state.lock();
             state.next = position.index() + 1;
             reader.bookmark = records.bookmark();
-            state.unfinished.note(&record);
-            let Record::Outcome(Outcome { event, .. }) = record else {
-                continue;
+            let event = match record {
+                Record::Intent(intent) => {
+                    state.unfinished.intent(intent);
+                    continue;
+                }
+                Record::Outcome(Outcome { event, .. }) => event,
             };
+            let began_ms = read_timestamp(&event.spec.timestamp).unwrap_or(0);
+            state
+                .unfinished
+                .outcome(position.index(), &event, time(began_ms));
             state.findings.note(&event, |id| {
                 let approval = handles.approvals.get(id, now_ms);
                 approval.is_some_and(|approval| approval.kind == kgents_approvals::Kind::Tool)
             });
             if let Some(change) = tool_changes::anomaly_of(&event) {
                 state.findings.add(Finding {
-                    at_ms: read_timestamp(&event.spec.timestamp).unwrap_or(0),
+                    at_ms: began_ms,
                     anomaly: change.clone(),
                     agent: Some(event.spec.action.target.to_string()),
                     api_key: None,

@@ -4,7 +4,7 @@
 //! `budgets` (burn rates), `breakdown` (model
 //! calls), `prices` (missing ones), `database`, `upkeep` (disk and expiry), `status`, `alerts`, `events` (search, files and reports),
 //! `stats` (totals over time), `searches` (their limit), `requests` (trees and
-//! stops), `unfinished` (calls without an outcome) and `why` (explanations). The caller authorizes each operation but a stop and an explanation; results are filtered here.
+//! stops) and `why` (explanations). The caller authorizes each operation but a stop and an explanation; results are filtered here.
 
 mod agents;
 mod alerts;
@@ -22,7 +22,6 @@ mod searches;
 mod stats;
 mod status;
 mod tool_changes;
-mod unfinished;
 pub mod upkeep;
 mod why;
 

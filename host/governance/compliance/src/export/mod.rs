@@ -32,7 +32,7 @@ pub fn write(
 ) -> Result<u64, Error> {
     let mut count = 0;
     let mut each = |put: &mut dyn FnMut(&crate::Row<'_>) -> io::Result<()>| {
-        trails.scan(|row| {
+        trails.scan_with_cut_off(|row| {
             if filter.matches(row) {
                 count += 1;
                 put(row)?;

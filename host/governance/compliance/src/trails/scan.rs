@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
+use jiff::Timestamp;
 use kgents_audit::calls::Calls;
-use kgents_audit::{Position, Record, Trail};
+use kgents_audit::{Intent, Position, Record, Trail};
 use serde::{Deserialize, Serialize};
 
 use super::{Checkpoint, Row, Trails};
@@ -24,6 +25,39 @@ impl Trails {
     /// When a trail cannot be read, or what `visit` returns.
     pub fn scan(&self, visit: impl FnMut(&Row<'_>) -> Result<(), Error>) -> Result<Missing, Error> {
         self.scan_records(0..u64::MAX, visit)
+    }
+
+    /// Like [`Self::scan`], and each trail's events are followed by those of its calls that were cut
+    /// off. Such a row is no interaction, and has the index of the record that reports the crash.
+    ///
+    /// # Errors
+    /// As [`Self::scan`].
+    pub fn scan_with_cut_off(
+        &self,
+        mut visit: impl FnMut(&Row<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        for trail in &self.0 {
+            let mut scanner = Scanner::default();
+            scanner.read(self, trail, 0..u64::MAX, &mut visit)?;
+            let (source, checkpoint) = trail;
+            if source.has_crashed() {
+                let is_own = |intent: &Intent| intent.sidecar().is_none();
+                scanner.gaps.interrupt(checkpoint.size, is_own);
+            }
+            let mut cut_off: Vec<_> = scanner.gaps.cut_off().collect();
+            cut_off.sort_by_key(|(index, intent)| (*index, intent.timestamp_ms, &intent.event));
+            for (index, intent) in cut_off {
+                let began = Timestamp::from_millisecond(intent.timestamp_ms.cast_signed());
+                visit(&Row {
+                    event: &intent.interrupted_event(checkpoint.cluster()),
+                    time: began.unwrap_or_default(),
+                    trail: checkpoint.cluster(),
+                    index,
+                    is_interaction: false,
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// Like [`Self::scan`], but only for the records with these indices.
@@ -71,7 +105,7 @@ impl Scanner {
                 index,
                 why: "its timestamp is invalid".to_owned(),
             })?;
-            self.gaps.outcome(&event, row.time);
+            self.gaps.outcome(index, &event, row.time);
             visit(&row)
         })
     }

@@ -60,7 +60,7 @@ pub enum Source {
     CallerSidecar,
     /// The callee's sidecar.
     CalleeSidecar,
-    /// An intent, which has no chain.
+    /// An intent, which has no outcome.
     Intent,
     /// A call that names it as its parent.
     #[default]
@@ -201,15 +201,19 @@ impl Part {
         }
     }
 
-    /// The part of an intent; `None` unless it announces a call.
-    pub fn of_intent(intent: &Intent) -> Option<Self> {
+    /// The part of an intent in the trail of `cluster`; `None` unless it announces a call.
+    pub fn of_intent(intent: &Intent, cluster: &str) -> Option<Self> {
+        let known = Self::of_any_event(&intent.interrupted_event(cluster), cluster);
         Some(Self {
-            event: short(&intent.event),
-            request: short(&intent.event),
+            event: known.event,
+            request: known.request,
+            parent: known.parent,
+            earlier: known.earlier,
             caller: name_of(&intent.svid),
             svid: short(&intent.svid),
-            target: short(&intent.target),
-            kind: Some(kind_of(&intent.action, false)?),
+            target: known.target,
+            tool: known.tool,
+            kind: Some(known.kind?),
             source: Source::Intent,
             start_ms: intent.timestamp_ms,
             ..Self::default()

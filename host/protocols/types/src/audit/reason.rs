@@ -8,6 +8,8 @@ crate::open_enum! {
     pub enum Reason {
         /// The caller left before the response was complete.
         Cancelled = "CANCELLED",
+        /// A crash cut the call off, so its target may or may not have done the work.
+        Interrupted = "INTERRUPTED",
         /// The agent answered with a task that failed.
         TaskFailed = "TASK_FAILED",
         /// An MCP tool answered with an error.

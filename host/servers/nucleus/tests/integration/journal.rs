@@ -155,6 +155,7 @@ pub fn intent(name: &str) -> Intent {
         action: "INVOKE".into(),
         target: "x".into(),
         trace_id: None,
+        details: None,
         carried: None,
     }
 }

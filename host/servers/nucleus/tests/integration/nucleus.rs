@@ -60,7 +60,6 @@ fn start(dir: &Path) -> Nucleus {
             owners: Duration::MAX,
             tombstones: None,
         },
-        strict: false,
         approval_ttl: Duration::from_secs(60),
         approval_wait: Duration::from_secs(60),
         probe_every: Duration::from_millis(100),

@@ -13,6 +13,7 @@ use kgents_audit::keyring::VERIFIER_FILE;
 use kgents_audit::restores::Restore;
 use kgents_audit::{Report, Trail};
 use kgents_backup::Marker;
+use kgents_config::run::{self, Found};
 use kgents_federation::operator::Command;
 use serde::Serialize;
 
@@ -28,7 +29,13 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(300);
 /// Returns the trail of a data folder: its own, or that in its database.
 fn own_trail(data_dir: &Path) -> Result<Trail, Failure> {
     kgents_backup::check_not_interrupted(data_dir).map_err(super::state::failure)?;
-    Ok(kgents_cli_base::state::open(data_dir)?.trail().into())
+    let state = kgents_cli_base::state::open(data_dir)?;
+    let trail = Trail::from(state.trail());
+    // Another replica may be writing a database's trail.
+    if state.database().is_none() && matches!(run::find(data_dir), Found::Stale(_)) {
+        return Ok(trail.after_crash());
+    }
+    Ok(trail)
 }
 
 /// Runs `kgents audit`.

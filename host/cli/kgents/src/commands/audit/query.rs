@@ -217,7 +217,7 @@ pub(super) async fn search(args: &SearchArgs, context: &Context) -> Result<Exit,
     let mut latest = BTreeMap::new();
     let mut matches = 0_usize;
     let (trails, _copies) = trails(&args.filter.trails, context).await?;
-    let scanned = trails.scan(|row| {
+    let scanned = trails.scan_with_cut_off(|row| {
         if filter.matches(row) {
             matches += 1;
             latest.insert(

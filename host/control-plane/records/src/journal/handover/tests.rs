@@ -104,6 +104,7 @@ fn intend(journal: &Journal, cap: &Account) {
         action: "INVOKE".into(),
         target: "planner".into(),
         trace_id: None,
+        details: None,
         carried: serde_json::value::to_raw_value(&effects).ok(),
     };
     journal.intend(intent, None).unwrap();

@@ -15,46 +15,21 @@ use tokio::time::Instant;
 const CAP_WAIT: Duration = Duration::from_secs(10);
 const CAP_POLL: Duration = Duration::from_millis(25);
 
-/// The inputs of the intent step.
-#[derive(Clone, Copy)]
-pub(crate) struct Intents<'a> {
-    pub audit: &'a dyn Audit,
-    /// Whether every intent must be durable before its call is made.
-    pub is_strict: bool,
-}
-
-impl Intents<'_> {
-    /// Writes the intent of a call that reserves no tokens.
-    pub async fn write(self, context: &AuditContext, is_capped: bool) -> Result<(), Failure> {
-        let position = self
-            .audit
-            .intend(context.intent(), None)
-            .map_err(Failure::undelivered)?;
-        if self.must_wait(context, is_capped) {
-            self.audit
-                .durable(position)
-                .await
-                .map_err(Failure::undelivered)?;
-        }
-        Ok(())
-    }
-
-    /// Whether the call must wait until its intent is durable. The intent of a capped call has the
-    /// request's spending, which a crash must not lose.
-    pub fn must_wait(self, context: &AuditContext, is_capped: bool) -> bool {
-        self.is_strict
-            || is_capped
-            || context.decision.is_audit_required()
-            // If the log is failing, a call that does not wait could go unrecorded.
-            || self.audit.is_failing()
-            || self.audit.is_lagging()
-    }
+/// Writes the intent of a call that reserves no tokens, and waits until it is durable.
+pub(crate) async fn write_intent(
+    audit: &dyn Audit,
+    cluster: &str,
+    context: &AuditContext,
+) -> Result<(), Failure> {
+    let position = audit.intend(context.intent(cluster), None)?;
+    audit.durable(position).await
 }
 
 /// Reserves the tokens of one call, under its request's cap and in the ledger. The call's
 /// interaction settles them.
 pub struct Reserver<'a> {
-    pub(crate) intents: Intents<'a>,
+    pub(crate) audit: &'a dyn Audit,
+    pub(crate) cluster: &'a str,
     pub(crate) settings: &'a Settings,
     pub(crate) context: &'a mut AuditContext,
     pub(crate) under_cap: &'a mut Option<Reserved>,
@@ -99,29 +74,22 @@ impl Reserver<'_> {
     /// Appends the intent with its reservation. Returns the position for [`Self::intended`].
     pub fn reserve(&mut self, reservation: Reservation) -> Result<LogPosition, Failure> {
         let tokens = reservation.tokens;
-        let mut intent = self.context.intent();
+        let mut intent = self.context.intent(self.cluster);
         intent.carried = self.carried_spending();
-        let position = self.intents.audit.intend(intent, Some(reservation))?;
+        let position = self.audit.intend(intent, Some(reservation))?;
         self.context.decision.reserved_tokens = Some(tokens);
         Ok(position)
     }
 
-    /// Waits until the intent at `position` is durable, if that is required.
+    /// Waits until the intent at `position` is durable.
     pub async fn intended(&self, position: LogPosition) -> Result<(), Failure> {
-        if self
-            .intents
-            .must_wait(self.context, self.under_cap.is_some())
-        {
-            self.intents.audit.durable(position).await?;
-        }
-        Ok(())
+        self.audit.durable(position).await
     }
 
     /// Writes the intent of a call that turns out to be free.
     pub async fn reserve_nothing(&self) -> Result<(), Failure> {
-        self.intents
-            .write(self.context, self.under_cap.is_some())
-            .await
+        let written = write_intent(self.audit, self.cluster, self.context).await;
+        written.map_err(Failure::undelivered)
     }
 
     /// Forgets a reservation that the ledger refused, and frees its part of the request's cap.
@@ -227,10 +195,8 @@ mod tests {
         hop.account = cap.map(|cap| Account::new(cap, None));
         context.trace.hop = Some(Arc::new(hop));
         let mut reserver = Reserver {
-            intents: Intents {
-                audit,
-                is_strict: false,
-            },
+            audit,
+            cluster: "local",
             settings: &Settings::default(),
             context: &mut context,
             under_cap: &mut None,
@@ -242,11 +208,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_quote_is_reserved_up_to_the_limit_of_a_call() {
+    async fn a_quote_is_reserved_durably_up_to_the_limit_of_a_call() {
         let audit = FakeAudit::default();
         assert_eq!(reserve(&audit, None).await.unwrap(), Some(100));
         assert_eq!(audit.intents.lock()[0].as_ref().unwrap().tokens, 100);
-        assert!(!audit.was_awaited.load(Ordering::Relaxed));
+        assert!(audit.was_awaited.load(Ordering::Relaxed));
     }
 
     #[tokio::test]
@@ -270,26 +236,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_whose_intent_cannot_be_written_is_undelivered() {
-        let context = context(&send(message()), &[ada()]);
-        let mut audit = FakeAudit::default();
-        let intents = Intents {
-            audit: &audit,
-            is_strict: true,
-        };
-        intents.write(&context, false).await.unwrap();
-        assert!(audit.was_awaited.load(Ordering::Relaxed));
-        audit.refusal = Some(FailureKind::Unavailable);
-        let intents = Intents {
-            audit: &audit,
-            is_strict: true,
-        };
-        assert!(
-            intents
-                .write(&context, false)
-                .await
-                .unwrap_err()
-                .is_undelivered
-        );
+    async fn a_free_call_waits_for_its_intent_or_is_undelivered() {
+        for refusal in [None, Some(FailureKind::Unavailable)] {
+            let audit = FakeAudit {
+                refusal,
+                ..FakeAudit::default()
+            };
+            let reserver = Reserver {
+                audit: &audit,
+                cluster: "local",
+                settings: &Settings::default(),
+                context: &mut context(&send(message()), &[ada()]),
+                under_cap: &mut None,
+            };
+            let failure = reserver.reserve_nothing().await.err();
+            assert_eq!(
+                failure.is_some_and(|it| it.is_undelivered),
+                refusal.is_some()
+            );
+            assert_eq!(audit.was_awaited.load(Ordering::Relaxed), refusal.is_none());
+        }
     }
 }

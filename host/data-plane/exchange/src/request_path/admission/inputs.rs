@@ -1,7 +1,7 @@
 //! Picks the ports that each admission step uses from the exchange.
 
 use super::approval::Gate;
-use super::budget::{Intents, Reserver};
+use super::budget::Reserver;
 use super::conversation::Conversations;
 use super::items::Items;
 use super::owner::TaskOwners;
@@ -71,17 +71,11 @@ impl Exchange {
 
     pub(super) fn reserver<'a>(&'a self, interaction: &'a mut Interaction) -> Reserver<'a> {
         Reserver {
-            intents: self.intents(),
+            audit: &*self.audit,
+            cluster: &self.cluster,
             settings: &self.delegation.settings,
             context: &mut interaction.context,
             under_cap: &mut interaction.under_cap,
-        }
-    }
-
-    pub(crate) fn intents(&self) -> Intents<'_> {
-        Intents {
-            audit: &*self.audit,
-            is_strict: self.strict,
         }
     }
 }

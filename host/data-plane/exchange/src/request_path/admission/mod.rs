@@ -28,6 +28,7 @@ mod step;
 pub(crate) mod target;
 
 use crate::request_path::held::Sought;
+use crate::request_path::operation_facts::message_of;
 use crate::request_path::{AuditContext, Done, Exchange, Interaction, Refusal, Reserver};
 use approval::Grant;
 use chain::Link;
@@ -187,10 +188,13 @@ impl Exchange {
         case.run(Step::Loop, || chain::check_loop(delegation, &link))?;
         readiness::note_deprecation(context, call.get(), agent);
 
-        case.run(Step::TaskOwner, || {
+        let owned = case.run(Step::TaskOwner, || {
             self.task_owners()
                 .check(context, principal, the_agent()?, call.get())
         })?;
+        if let Some(task) = owned.and_then(|()| message_of(call.get())?.task_id.as_ref()) {
+            context.processing.task = Some(task.clone());
+        }
         let login_ms = case.run(Step::Connection, || {
             readiness::check_connection(&*self.upstream, &context.trace, call.get(), agent)
         })?;

@@ -21,7 +21,8 @@ use crate::request_path::Refusal;
 use crate::request_path::arrival::declared::purpose;
 use kgents_audit::event::Spec;
 use kgents_audit::{
-    AgentAuditEvent, DecisionOutcome, Intent, Processing, Trace, event_name, timestamp,
+    AgentAuditEvent, DecisionOutcome, Intent, IntentDetails, Processing, Trace, event_name, groups,
+    timestamp,
 };
 use kgents_ports::principal::Principal;
 use kgents_ports::spans::sink;
@@ -105,19 +106,41 @@ impl AuditContext {
     }
 
     /// Builds the write-ahead record that precedes the call.
-    pub fn intent(&self) -> Intent {
+    pub fn intent(&self, cluster: &str) -> Intent {
         Intent {
             event: self.event.clone(),
             timestamp_ms: self.timing.began_ms,
             svid: self.caller.svid(),
             action: self.action.kind.clone(),
             target: self.action.target.clone(),
-            trace_id: self
-                .trace
-                .parent_id
-                .as_ref()
-                .map(|_| self.trace.trace_id.clone()),
+            trace_id: Some(self.trace.trace_id.clone()),
+            details: Some(Box::new(self.intent_details(cluster))),
             carried: None,
+        }
+    }
+
+    fn intent_details(&self, cluster: &str) -> IntentDetails {
+        let hop = self.trace.hop.as_ref();
+        let mut chain =
+            hop.and_then(|hop| self.caller.chain(hop, cluster, DecisionOutcome::Failed));
+        if let Some(chain) = &mut chain
+            && let Some(digest) = groups::digest(&chain.origin_groups)
+        {
+            chain.origin_groups.clear();
+            chain.origin_groups_digest = Some(digest);
+        }
+        let principal = self.caller.principal.as_ref();
+        let home = principal.and_then(Principal::home_cluster);
+        IntentDetails {
+            method: self.action.method.clone(),
+            input_hash: self.action.input_hash.clone(),
+            tool: self.action.tool.clone(),
+            approval: self.action.approval.clone(),
+            task: self.processing.task.clone(),
+            subject: self.processing.subject.clone(),
+            api_key: self.caller.api_key.clone(),
+            cluster: home.map(|home| home.name.as_str().into()),
+            chain: chain.map(Box::new),
         }
     }
 

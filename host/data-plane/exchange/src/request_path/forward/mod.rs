@@ -139,8 +139,20 @@ impl Exchange {
                 Some(Ok(first)) => {
                     check_task_not_finished(call, &first)?;
                     // Record the task's owner before the task can be queried or notified.
+                    let had_task = interaction.context.processing.task.is_some();
                     interaction.note(&ResultMetadata::of(&first), &first);
+                    // After a crash, the task's id is all that the caller may know of the call.
+                    let has_new_task = !had_task && interaction.context.processing.task.is_some();
+                    let intent = has_new_task
+                        .then(|| {
+                            self.audit
+                                .intend(interaction.context.intent(&self.cluster), None)
+                        })
+                        .transpose()?;
                     interaction.store_chain(true).await?;
+                    if let Some(position) = intent {
+                        self.audit.durable(position).await?;
+                    }
                     if interaction.has_new_owner() {
                         self.audit.owners_durable().await?;
                     }

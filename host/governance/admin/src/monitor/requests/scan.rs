@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::context::unavailable;
+use jiff::Timestamp;
 use kgents_audit::event::read_timestamp;
 use kgents_audit::retention::Segment;
-use kgents_audit::{AgentAuditEvent, Log, Position, Record};
+use kgents_audit::{AgentAuditEvent, Chain, Log, Position, Record};
+use kgents_compliance::Tracker;
 use kgents_compliance::tree::{CallKind, CallOutcome, Part, Source};
 use kgents_ports::blocking;
 use kgents_ports::delegation::OpenCall;
@@ -101,18 +103,30 @@ fn read_trail(
         return Ok(());
     };
     let mut texts = 0;
+    let mut unfinished = Tracker::default();
     let count = records.end.saturating_sub(records.start) as usize;
     for item in log.replay(Position::at(records.start)).take(count) {
-        match item?.1 {
+        let (position, record) = item?;
+        match record {
             Record::Intent(intent) if names.contains(intent.event.as_str()) => {
-                found.add(Part::of_intent(&intent), true);
+                found.add(Part::of_intent(&intent, handles.context.cluster()), true);
             }
-            Record::Intent(_) => {}
+            Record::Intent(intent) => {
+                let chain = intent
+                    .details
+                    .as_ref()
+                    .and_then(|details| details.chain.as_deref());
+                if follows(chain, names) {
+                    unfinished.intent(intent);
+                }
+            }
             Record::Outcome(outcome) => {
                 let event = &outcome.event;
+                // The time matters only to reports.
+                unfinished.outcome(position.index(), event, Timestamp::UNIX_EPOCH);
                 let is_named = names.contains(event.metadata.name.as_str())
                     || Part::caller_event_of(event).is_some_and(|name| names.contains(name));
-                if is_named || follows(event, names) {
+                if is_named || follows(event.metadata.chain.as_deref(), names) {
                     let mut part = Part::of_event(event, handles.context.cluster());
                     if let Some(part) = part.as_mut().filter(|_| is_named || texts < TEXTS_MAX) {
                         texts += usize::from(add_texts(handles, event, part));
@@ -129,6 +143,9 @@ fn read_trail(
             break;
         }
     }
+    for (_, intent) in unfinished.cut_off() {
+        found.add(Part::of_intent(intent, handles.context.cluster()), false);
+    }
     Ok(())
 }
 
@@ -142,8 +159,8 @@ pub(crate) fn add_texts(handles: &Handles, event: &AgentAuditEvent, part: &mut P
     facts.texts.is_some()
 }
 
-fn follows(event: &AgentAuditEvent, names: &Names) -> bool {
-    event.metadata.chain.as_ref().is_some_and(|chain| {
+fn follows(chain: Option<&Chain>, names: &Names) -> bool {
+    chain.is_some_and(|chain| {
         names.contains(&chain.request)
             || chain
                 .parent

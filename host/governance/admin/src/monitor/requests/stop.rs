@@ -87,7 +87,7 @@ pub(crate) async fn stop(
         "stopping a request"
     );
     interaction.set_target(&request);
-    context.record_intent(interaction).await?;
+    context.exchange.intend(interaction).await?;
     let handles = Arc::clone(handles);
     blocking(move || {
         names

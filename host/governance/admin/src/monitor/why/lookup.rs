@@ -1,12 +1,11 @@
 //! Finds the event that an id stands for, among those that the asker may read.
 
-use kgents_audit::{AgentAuditEvent, DecisionOutcome, Intent};
+use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_compliance::tree::Part;
 use kgents_compliance::{Filter, Period};
 use kgents_types::audit::{ActionType, Method, Reason};
 use kgents_types::json::clip;
 use kgents_types::{AdminOperation, Failure, FailureKind, approval_of_task};
-use smol_str::SmolStr;
 
 use super::Asker;
 use crate::monitor::follower::time;
@@ -58,15 +57,6 @@ impl Asker<'_> {
         };
         let from_ms = requests::start_ms(&latest.metadata.name).unwrap_or(from_ms);
         Ok(self.latest(from_ms, has_trace).await?.or(Some(latest)))
-    }
-
-    /// The event of the first call of this trace that a crash has cut off.
-    pub(super) fn find_cut_off(&self, id: &str) -> Option<SmolStr> {
-        let is_visible = |intent: &Intent| {
-            self.is_operator || super::calls::is_own(self.principal, &intent.svid, None)
-        };
-        let state = self.follower.state.lock();
-        state.unfinished.cut_off(&trace_of(id), is_visible)
     }
 
     /// Finds the latest message of the task that `read` has seen fail.

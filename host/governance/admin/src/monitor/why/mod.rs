@@ -68,10 +68,6 @@ impl<'a> Asker<'a> {
     ) -> Result<Why, Failure> {
         let id = id.map(str::trim).filter(|id| !id.is_empty());
         let found = self.find_event(id).await?;
-        // A trace may have other calls that have ended well. The search has read the trail to its end.
-        let cut_off = id.and_then(|id| self.find_cut_off(id));
-        let found = found.filter(|_| cut_off.is_none());
-        let id = cut_off.as_deref().or(id);
         let is_generated = found
             .as_ref()
             .is_some_and(|event| event.spec.action.input_hash == GENERATED);

@@ -20,7 +20,10 @@ impl Asker<'_> {
             trend: seen.and_then(|call| trend(call, events())),
             unlinked: seen.and_then(|call| unlinked(call, events())),
             has_restarted: call.is_some_and(|call| match call.ending {
-                Ending::Unknown => state.unfinished.has_recovered_since(call.start_ms),
+                Ending::Unknown => {
+                    let mut cut_off = state.unfinished.cut_off();
+                    cut_off.any(|(_, intent)| intent.event == call.event)
+                }
                 _ => has_restarted(call, events()),
             }),
         }

@@ -26,7 +26,7 @@ impl ReviewService {
         to: Option<String>,
     ) -> Result<(), Failure> {
         let context = &self.handles.context;
-        context.record_intent(interaction).await?;
+        context.exchange.intend(interaction).await?;
         self.write_grant(target, from, to).await
     }
 

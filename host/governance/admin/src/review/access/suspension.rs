@@ -87,7 +87,7 @@ impl ReviewService {
             "{} of the suspended keys and grants",
             resumed.len()
         ));
-        context.record_intent(interaction).await?;
+        context.exchange.intend(interaction).await?;
         let handles = Arc::clone(&self.handles);
         blocking(move || {
             handles.api_keys.resume(request.id.as_deref())?;

@@ -74,7 +74,6 @@ async fn a_disconnect_between_events_keeps_task_ownership() {
 async fn a_disconnect_during_the_intent_write_costs_nothing() {
     let disk = SimDisk::new(3);
     let world = World::with(Setup {
-        strict: true,
         disk: disk.clone(),
         ..Setup::default()
     });
@@ -90,9 +89,15 @@ async fn a_disconnect_during_the_intent_write_costs_nothing() {
 #[tokio::test]
 async fn a_disconnect_during_the_outcome_write_keeps_the_outcome() {
     let world = World::new();
-    world.agent.set_behavior(AgentBehavior::Answer(costly(7)));
-    world.disk.hold();
-    abandon(&world, send("hello"), || world.mesh().spent == 7).await;
+    let (answer, later) = tokio::sync::oneshot::channel();
+    world.agent.set_behavior(AgentBehavior::Later(later));
+    let stall_disk = async {
+        until(|| world.agent.calls() == 1).await;
+        world.disk.hold();
+        answer.send(costly(7)).unwrap();
+    };
+    let call = abandon(&world, send("hello"), || world.mesh().spent == 7);
+    tokio::join!(call, stall_disk);
     world.disk.release();
     world.ended(DecisionOutcome::Allowed, None).await;
 }

@@ -5,10 +5,7 @@ use kgents_types::FailureKind;
 
 #[tokio::test]
 async fn a_failed_intent_write_stops_the_call() {
-    let world = World::with(Setup {
-        strict: true,
-        ..Setup::default()
-    });
+    let world = World::new();
     world.disk.set_space(Some(0));
     let failed = failure(world.ask("helper", send("hello")).await);
     assert_eq!(failed.kind, FailureKind::Unavailable);

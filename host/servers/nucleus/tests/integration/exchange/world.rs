@@ -86,7 +86,6 @@ fn components() -> PathBuf {
 
 /// Options of a test mesh.
 pub struct Setup {
-    pub strict: bool,
     pub limits: Limits,
     pub disk: SimDisk,
     /// State left by an earlier mesh, to test restarts.
@@ -100,7 +99,6 @@ pub struct Setup {
 impl Default for Setup {
     fn default() -> Self {
         Self {
-            strict: false,
             limits: Limits {
                 answer: LONG_TIMEOUT,
                 idle: LONG_TIMEOUT,
@@ -245,7 +243,6 @@ impl World {
                 .unwrap(),
             cluster: "local".into(),
             region: None,
-            strict: setup.strict,
         };
         let exchange = Exchange::new(parts);
         Self {

@@ -242,10 +242,6 @@ impl Audit for FakeAudit {
         Box::pin(ready(Ok(())))
     }
 
-    fn is_failing(&self) -> bool {
-        false
-    }
-
     fn input_hash(&self, input: &[u8]) -> SmolStr {
         hex::encode(input).into()
     }

@@ -166,7 +166,6 @@ impl Scene {
                 role,
                 ..Delegation::of_nucleus(settings).unwrap()
             };
-            parts.strict = deployment == Deployment::Standby;
         })
     }
 
