@@ -189,7 +189,7 @@ fn literal(expression: &Value) -> Option<Value> {
 }
 
 /// The literal parts of a `like` pattern, with a wildcard between each two.
-fn pattern(operands: &Value) -> Option<Vec<String>> {
+pub(crate) fn pattern(operands: &Value) -> Option<Vec<String>> {
     let mut parts = vec![String::new()];
     for element in operands.get("pattern")?.as_array()? {
         match element.get("Literal") {

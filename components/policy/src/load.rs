@@ -1,5 +1,6 @@
 //! Parses and validates policy files, collecting every problem.
 
+mod regions;
 mod user_names;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -30,7 +31,7 @@ pub(crate) struct LocatedPolicy<'a> {
     pub offset: usize,
     /// The policy as it is evaluated.
     pub policy: Policy,
-    /// The policy as it is written, if its names of users had to be rewritten.
+    /// The policy as it is written, if its names of users or its tests of regions had to be rewritten.
     original: Option<Policy>,
     pub rule: Option<ToolRule>,
 }
@@ -150,7 +151,9 @@ fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<LocatedPolicy<'a>>, Ve
         let analyzed = name(stem, policy).and_then(|id| {
             check_approval(policy)?;
             let written = policy.new_id(PolicyId::new(id));
-            let (policy, original) = match user_names::rewrite(&written)? {
+            let with_users = user_names::rewrite(&written)?;
+            let with_regions = regions::rewrite(with_users.as_ref().unwrap_or(&written))?;
+            let (policy, original) = match with_regions.or(with_users) {
                 Some(rewritten) => (rewritten, Some(written)),
                 None => (written, None),
             };

@@ -185,6 +185,20 @@ spec:
 }
 
 #[test]
+fn a_region_that_only_seems_to_be_in_the_eu_is_listed() {
+    let yaml = "\
+region: eu-west-1
+providers:
+  london: { url: 'http://127.0.0.1:1/v1', models: [m], region: eu-west-2 }
+";
+    let step = "London and Zurich are not in the EU";
+    check(
+        &earlier_folder(yaml, &[]),
+        &[(step, "the region `eu-west-2` in mesh.yaml")],
+    );
+}
+
+#[test]
 fn the_list_ends_once_this_release_has_run_that_folder() {
     let sales = budget("sales", "tokens: 1000");
     let files = [("budgets/sales.yaml", sales.as_str())];

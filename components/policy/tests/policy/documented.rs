@@ -14,8 +14,9 @@ const CASES: &str = r#"
 "planner-calls-booking" | Agent:planner invoke booking | Agent:planner invoke b-gent
 "planner-calls-booking" | Agent:planner list booking | eve invoke booking
 "no-large-transfers" | ada allocate Account:a tokens=10000 | ada allocate Account:a tokens=10001
-"eu-residency" | ada invoke a .labels=residency=eu ^cluster=eu-1 | ada invoke a .labels=residency=eu
-"eu-residency" | ada invoke a .labels=residency=us | ada route a .labels=residency=eu ^cluster=us-1
+"eu-residency" | ada invoke a .labels=residency=eu ^region=eu-1 | ada invoke a .labels=residency=eu
+"eu-residency" | ada invoke a .labels=residency=eu ^region=eu-de | ada invoke a .labels=residency=eu ^region=eu-gb
+"eu-residency" | ada invoke a .labels=residency=us | ada route a .labels=residency=eu ^region=us-1
 "signed-agents-only" | ada invoke a .signer=acme | ada invoke a
 "signed-agents-only" | ada list a | ada route a
 "desk" | Agent:desk infer Mesh:m model=a | Agent:other infer Mesh:m model=a
@@ -30,6 +31,8 @@ us.example.com/users/admin | spiffe://us.example.com/users/admin erase Mesh:m | 
 "visitors" | eve+clusters invoke a | eve invoke a
 "cluster.eu" | eve+cluster.eu register a | eve+cluster.us register a
 "eu-data-stays-in-eu" | eve invoke a data_class=eu-personal .region=eu-1 | eve invoke a data_class=eu-personal .region=us-1
+"eu-data-stays-in-eu" | eve invoke a data_class=eu-personal .region=eu-west-1 | eve invoke a data_class=eu-personal .region=eu-west-2
+"eu-data-stays-with-eu-models" | eve infer Mesh:m model=a data_class=eu-personal region=eu-central-1 | eve infer Mesh:m model=a data_class=eu-personal region=eu-central-2
 "eu-data-stays-with-eu-models" | eve infer Mesh:m model=a data_class=eu-personal region=eu-1 | eve infer Mesh:m model=a data_class=eu-personal region=us-1
 "eu-data-stays-with-eu-models" | eve infer Mesh:m model=a | eve infer Mesh:m model=a data_class=eu-personal
 "small-models" | Agent:a infer Mesh:m model=gpt-5-mini | Agent:a infer Mesh:m model=gpt-5
@@ -136,6 +139,45 @@ fn passes(policy: &str, request: &str) -> bool {
         .remove(0);
     assert_eq!(verdict.errors, [""; 0], "{request}");
     verdict.allowed && (!is_forbid || verdict.policy == "all")
+}
+
+#[test]
+fn a_pattern_for_the_eu_matches_no_region_outside_it_and_other_tests_see_the_name() {
+    for (condition, inside, outside) in [
+        (r#"resource.region like "eu-*""#, "eu-west-3", "eu-west-2a"),
+        (r#"resource.region like "eu*""#, "eu", "eu-london"),
+        (
+            r#"resource.region like "europe-*""#,
+            "europe-west1",
+            "europe-west6",
+        ),
+        (
+            r#"resource.region == "eu-west-2""#,
+            "eu-west-2",
+            "eu-west-1",
+        ),
+        (
+            r#"resource.region like "eu-west-2*""#,
+            "eu-west-2a",
+            "eu-west-1a",
+        ),
+        (
+            r#"resource.region like "eu-*" && principal == User::"eve""#,
+            "eu-de",
+            "eu-zurich-1",
+        ),
+        (
+            r#"resource.region like "eu-*" && principal != User::"a@example.com""#,
+            "eu-de",
+            "eu-gb",
+        ),
+    ] {
+        let policy = format!(
+            r#"permit (principal, action == Action::"invoke", resource) when {{ resource has region && {condition} }};"#
+        );
+        let passes = |region| passes(&policy, &format!("eve invoke a .region={region}"));
+        assert!(passes(inside) && !passes(outside), "{condition}");
+    }
 }
 
 #[test]

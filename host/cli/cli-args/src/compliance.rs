@@ -78,7 +78,7 @@ pub struct ReportArgs {
     /// The time zone of the days, such as Europe/Berlin
     #[arg(long, default_value = "UTC", value_name = "ZONE")]
     pub tz: String,
-    /// Check that data whose class is PREFIX or PREFIX-* stayed in regions named PREFIX or PREFIX-*
+    /// Check that data whose class is PREFIX or PREFIX-* stayed in regions named PREFIX or PREFIX-*; for `eu`, in the EU
     #[arg(long, default_value = "eu", value_name = "PREFIX")]
     pub residency: Label,
     /// Verify every record, also those that an earlier report has verified

@@ -20,7 +20,7 @@ pub(super) struct Step {
     pub affected: fn(&Facts<'_>) -> Vec<String>,
 }
 
-pub(super) const STEPS: [Step; 13] = [
+pub(super) const STEPS: [Step; 14] = [
     Step {
         title: "A user's `forbid` applies through agents",
         advice: "to stop only her direct calls, add `unless { context has via }`",
@@ -111,6 +111,11 @@ pub(super) const STEPS: [Step; 13] = [
                 .collect()
         },
     },
+    Step {
+        title: "London and Zurich are not in the EU",
+        advice: "move EU data to a region in the EU, or rename a region that is in it",
+        affected: misleading_regions,
+    },
 ];
 
 /// The actions, and their group, that are checked along a chain.
@@ -127,6 +132,17 @@ const CALL_ACTIONS: [&str; 8] = [
 
 fn setting(key: &str, is_affected: bool) -> Vec<String> {
     Vec::from_iter(is_affected.then(|| format!("`{key}` in mesh.yaml")))
+}
+
+fn misleading_regions(facts: &Facts<'_>) -> Vec<String> {
+    let mesh = &facts.config.mesh;
+    let of_providers = mesh.providers.values().map(|provider| &provider.region);
+    let regions = of_providers.chain([&mesh.region]).flatten();
+    regions
+        .map(|region| region.get())
+        .filter(|region| kgents_region::is_misleading(region))
+        .map(|region| format!("the region `{region}` in mesh.yaml"))
+        .collect()
 }
 
 fn budget(budget: &Budget) -> String {
