@@ -39,7 +39,7 @@ pub(crate) struct Chain {
 pub(crate) fn load(disk: &dyn Disk) -> Result<Chain, Error> {
     let mut suspect = None;
     loop {
-        let chain = load_listed(disk)?;
+        let chain = load_below(disk, u64::MAX)?;
         let Some(last) = chain.links.last().filter(|last| last.plain_file.is_none()) else {
             return Ok(chain);
         };
@@ -52,10 +52,15 @@ pub(crate) fn load(disk: &dyn Disk) -> Result<Chain, Error> {
     }
 }
 
-fn load_listed(disk: &dyn Disk) -> Result<Chain, Error> {
+/// Reads the chain as if the segments from the number `limit` on did not exist.
+pub(crate) fn load_below(disk: &dyn Disk, limit: u64) -> Result<Chain, Error> {
     let names = disk.list();
     let names = names.map_err(|error| Failure::new("list", &disk.place(), error))?;
-    let files: BTreeSet<(u64, Part)> = names.iter().filter_map(|name| parse_name(name)).collect();
+    let files: BTreeSet<(u64, Part)> = names
+        .iter()
+        .filter_map(|name| parse_name(name))
+        .filter(|(number, _)| *number < limit)
+        .collect();
     let last = files.last().map(|(number, _)| *number);
     let mut chain = Chain {
         next_number: last.map_or(0, |number| number.saturating_add(1)),

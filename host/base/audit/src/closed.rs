@@ -37,6 +37,16 @@ impl ClosedLog {
         Ok(Self { store, keys })
     }
 
+    /// Begins an empty log of `cluster` in `dir`.
+    ///
+    /// # Errors
+    /// As [`Log::open`](crate::Log::open).
+    pub fn create(dir: &Path, keys: &Documents, cluster: &str) -> Result<(), Error> {
+        let disk: Arc<dyn Disk> = Arc::new(FsDisk::open(dir)?);
+        let config = Config::new(cluster, Arc::new(|| 0));
+        recover(&disk, config, &Keys::load_or_create(keys.clone())?).map(drop)
+    }
+
     /// Retires the signing key in favour of the stored next one, which is generated if there is none.
     ///
     /// # Errors

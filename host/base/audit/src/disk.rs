@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Failure};
 
 /// Held by the process that writes the log.
-const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 
 /// Identifies a file independently of its name. Unique among the files that currently exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -146,7 +146,7 @@ pub enum Error {
          the mesh"
     )]
     Displaced(#[source] Failure),
-    /// The log was modified or damaged. It is never truncated or repaired automatically.
+    /// The log was modified or damaged. Only a [`repair`](crate::repair) changes it.
     #[error("`{}` is damaged at byte {} (record {}): {}", .0.file, .0.offset, .0.index, .0.why)]
     Corrupt(Box<Damage>),
     /// The log was closed.
@@ -159,6 +159,16 @@ impl Error {
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::DiskFailed(failure) if failure.source.kind() == io::ErrorKind::NotConnected)
+    }
+
+    /// Whether the log's files are damaged or incomplete.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Corrupt(_) | Self::Absent { .. } => true,
+            Self::DiskFailed(failure) => failure.is_altered(),
+            _ => false,
+        }
     }
 
     /// The stable name of this failure, for wire, metrics and logs.

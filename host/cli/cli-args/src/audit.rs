@@ -57,6 +57,12 @@ pub enum AuditCommand {
     /// Earlier records still verify. A stopped mesh adopts the new key at its next start.
     #[command(after_help = "Examples:\n  kgents audit rotate-key > mesh.vkey")]
     RotateKey,
+    /// Make a damaged trail usable again; needs the data folder, and a stopped mesh
+    ///
+    /// Keeps the records before the damage, and moves the damaged files to `audit.damaged`. The next
+    /// start records a GAP.
+    #[command(after_help = "Examples:\n  kgents audit repair")]
+    Repair,
 }
 
 /// `kgents requests …`

@@ -12,6 +12,7 @@ use std::path::{Component, Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::damage::Damaged;
 use crate::error::{Error, cannot};
 
 /// Format 1 has no `mesh/`.
@@ -73,6 +74,9 @@ pub struct Contents {
     pub bytes: u64,
     /// The number of files from the mesh folder.
     pub mesh_files: u64,
+    /// The files that were already damaged in the data folder.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub damaged: Vec<Damaged>,
 }
 
 /// Hashes and counts the bytes that are read through it.
@@ -123,6 +127,7 @@ impl<W: Write> Writer<W> {
                 files: 0,
                 bytes: 0,
                 mesh_files: mesh.len() as u64,
+                damaged: Vec::new(),
             },
         };
         writer.append(Path::new(HEADER), &*json, json.len() as u64)?;
@@ -137,6 +142,16 @@ impl<W: Write> Writer<W> {
         self.contents.files += 1;
         self.contents.bytes += bytes;
         self.append(&Path::new(DATA).join(name), file, bytes)
+    }
+
+    /// Notes damaged files, each once.
+    pub fn note(&mut self, found: impl IntoIterator<Item = Damaged>) {
+        let known = &mut self.contents.damaged;
+        for damaged in found {
+            if known.iter().all(|other| other.file != damaged.file) {
+                known.push(damaged);
+            }
+        }
     }
 
     pub fn finish(mut self) -> io::Result<Contents> {
@@ -180,6 +195,7 @@ pub(crate) fn extract(input: impl Read, target: &Path) -> Result<(Contents, Mesh
         files: 0,
         bytes: 0,
         mesh_files: 0,
+        damaged: Vec::new(),
     };
     let mut mesh = MeshFiles::new();
     for entry in entries {

@@ -7,6 +7,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use kgents_audit::disk::{DiskFile, FileStat};
+use kgents_audit::repair::FileReader;
 use kgents_audit::segment::{Part, parse_name};
 use kgents_audit::{Disk, Keyring, SegmentFile};
 use kgents_config::paths::STATE_FILE;
@@ -15,6 +16,7 @@ use kgents_storage_backend::State;
 use kgents_storage_backend::postgres::Database;
 
 use crate::archive::{Contents, Header, Writer, is_state};
+use crate::damage::{self, Damaged, TABLE_FILES};
 use crate::error::{Error, cannot, if_present};
 use crate::mesh_folder::{self, Collected};
 use crate::{snapshots, swap, transfer};
@@ -34,6 +36,8 @@ const LEFT_OUT: [&str; 7] = [
     "connections",
 ];
 
+/// The error number of a failed read, on Linux and macOS.
+const EIO: i32 = 5;
 /// Keeps the header within its size limit.
 const LEFT_OUT_BYTES_MAX: usize = 8 * 1024;
 
@@ -48,11 +52,12 @@ pub struct Backup<'a> {
     pub now_ms: u64,
 }
 
-/// Writes an archive to `file`, atomically and readable only by its owner.
+/// Writes an archive to `file`, atomically and readable only by its owner. Returns the file too: an
+/// archive with [damage](Contents::damaged) replaces no earlier one, and goes to `FILE.damaged` instead.
 ///
 /// # Errors
 /// As [`back_up`], and if `file` is in the data folder. An existing file is then unchanged.
-pub fn back_up_to_file(backup: Backup<'_>, file: &Path) -> Result<Contents, Error> {
+pub fn back_up_to_file(backup: Backup<'_>, file: &Path) -> Result<(Contents, PathBuf), Error> {
     let data_dir = backup.data_dir;
     let failed = cannot("write", file);
     let file = std::path::absolute(file).map_err(&failed)?;
@@ -72,14 +77,20 @@ pub fn back_up_to_file(backup: Backup<'_>, file: &Path) -> Result<Contents, Erro
     let temporary = tempfile::NamedTempFile::new_in(parent).map_err(&failed)?;
     let contents = back_up(backup, temporary.as_file())?;
     temporary.as_file().sync_all().map_err(&failed)?;
+    let file = if !contents.damaged.is_empty() && file.exists() {
+        file.with_added_extension("damaged")
+    } else {
+        file
+    };
     temporary
         .persist(&file)
         .map_err(|persist| failed(persist.error))?;
     kgents_atomic_file::sync_parent(&file).map_err(&failed)?;
-    Ok(contents)
+    Ok((contents, file))
 }
 
 /// Streams an archive of a mesh. A stopped mesh without a database cannot start until this returns.
+/// Damaged files are archived as they are, and listed in [`Contents::damaged`].
 ///
 /// # Errors
 /// If no mesh has run on the folder, its state cannot be read, or `output` fails.
@@ -111,6 +122,12 @@ pub fn back_up(backup: Backup<'_>, output: impl Write) -> Result<Contents, Error
                 add_tree(&mut writer, root.unwrap_or(data_dir), &name)?;
             }
         }
+        let tables = snapshot.as_ref().map_or(data_dir, |it| it.folder.path());
+        for name in TABLE_FILES {
+            let found = damage::in_tables(tables, name, data_dir);
+            let unchecked = |error| Some(Damaged::new(name, format!("cannot check it: {error}")));
+            writer.note(found.unwrap_or_else(unchecked));
+        }
         drop(snapshot);
         add_trail(&mut writer, &*state.trail())?;
         for name in KEYS {
@@ -122,6 +139,14 @@ pub fn back_up(backup: Backup<'_>, output: impl Write) -> Result<Contents, Error
         let why = "the audit key was rotated meanwhile; repeat the backup";
         return Err(cannot("archive", data_dir)(io::Error::other(why)));
     }
+    // Last, so that this finds all the damage that was copied.
+    let paths = match state.database() {
+        Some(database) => database.document_paths(),
+        None => damage::document_paths(data_dir),
+    };
+    let paths = paths.map_err(cannot("list", data_dir))?;
+    writer.note(damage::in_documents(&state.documents(), &paths));
+    writer.note(damage::in_log(&state.documents(), &*state.trail()));
     writer.finish().map_err(cannot("archive", data_dir))
 }
 
@@ -157,12 +182,21 @@ fn add_database(
     database: &Database,
 ) -> Result<(), Error> {
     let copy = tempfile::tempdir_in(data_dir).map_err(cannot("write to", data_dir))?;
-    transfer::copy_live_tables(database, copy.path())?;
-    for name in list(copy.path())? {
-        add_tree(writer, copy.path(), &name)?;
+    let failed = cannot("archive", Path::new(database.place()));
+    match transfer::copy_live_tables(database, copy.path()) {
+        Err(Error::State(kgents_storage_backend::Error::Database(error)))
+            if is_unreadable(&error) =>
+        {
+            add_unreadable(writer, STATE_FILE, &error).map_err(&failed)?;
+        }
+        copied => {
+            copied?;
+            for name in list(copy.path())? {
+                add_tree(writer, copy.path(), &name)?;
+            }
+        }
     }
     drop(copy);
-    let failed = cannot("archive", Path::new(database.place()));
     add_documents(writer, database, is_archived_first).map_err(&failed)?;
     add_trail(writer, &*database.trail())?;
     add_documents(writer, database, |top| KEYS.contains(&top)).map_err(failed)
@@ -174,13 +208,23 @@ fn add_documents(
     is_wanted: fn(&str) -> bool,
 ) -> io::Result<()> {
     for path in database.document_paths()? {
-        if path.split('/').next().is_some_and(is_wanted)
-            && let Some(bytes) = database.documents().read(&path)?
-        {
-            writer.add(Path::new(&path), &*bytes, bytes.len() as u64)?;
+        if !path.split('/').next().is_some_and(is_wanted) {
+            continue;
+        }
+        match database.documents().read(&path) {
+            Ok(Some(bytes)) => writer.add(Path::new(&path), &*bytes, bytes.len() as u64)?,
+            Ok(None) => {}
+            Err(error) if is_unreadable(&error) => add_unreadable(writer, &path, &error)?,
+            Err(error) => return Err(error),
         }
     }
     Ok(())
+}
+
+/// Adds an empty file in place of an unreadable one, so that a restore sees the damage too.
+fn add_unreadable(writer: &mut Writer<impl Write>, path: &str, why: &io::Error) -> io::Result<()> {
+    writer.note([Damaged::new(path, why)]);
+    writer.add(Path::new(path), io::empty(), 0)
 }
 
 /// Lists a folder without locks and temporary files.
@@ -226,10 +270,17 @@ fn add_trail(writer: &mut Writer<impl Write>, disk: &dyn Disk) -> Result<(), Err
     let mut add_all = || -> io::Result<()> {
         let segments = measure_segments(disk)?;
         let mut add = |name: &str, file: &dyn DiskFile, bytes: u64| {
-            writer.add(&Path::new(AUDIT).join(name), TrailFile(file, 0), bytes)
+            let path = format!("{AUDIT}/{name}");
+            let mut reader = FileReader::new(file, bytes, is_unreadable);
+            let added = writer.add(Path::new(&path), &mut reader, bytes);
+            writer.note(reader.skipped.map(|why| Damaged::new(&path, why)));
+            added
         };
         for (name, measured) in segments {
-            let (file, bytes) = open_measured(disk, &name, measured)?;
+            let (file, bytes) = match open_measured(disk, &name, measured) {
+                Err(error) if is_unreadable(&error) => (disk.open(&name)?, measured.length),
+                opened => opened?,
+            };
             add(&name, &*file, bytes)?;
         }
         for name in trail_names(disk)?.iter().filter(|it| part(it).is_none()) {
@@ -266,15 +317,9 @@ fn open_measured<'a>(
     Ok((file, bytes))
 }
 
-/// A file of the trail, and the offset of the next read.
-struct TrailFile<'a>(&'a dyn DiskFile, u64);
-
-impl io::Read for TrailFile<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.0.read(self.1, buffer)?;
-        self.1 += count as u64;
-        Ok(count)
-    }
+/// Whether a read failed because of an altered row or a bad sector.
+fn is_unreadable(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData || error.raw_os_error() == Some(EIO)
 }
 
 fn trail_names(disk: &dyn Disk) -> io::Result<BTreeSet<String>> {

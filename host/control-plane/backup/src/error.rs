@@ -141,7 +141,7 @@ impl Error {
             }
             Self::State(error) => error.hint(),
             Self::Trail(_) => "correct the cause, and repeat the command",
-            Self::TrailDamaged { .. } => "see `kgents audit verify`",
+            Self::TrailDamaged { .. } => kgents_audit::repair::HINT,
             Self::Differs(_) => "stop all commands that use the mesh, and repeat this one",
             Self::Unsupported { .. } => {
                 "move it out of the data folder; if a later version of kgents wrote it, use that version"

@@ -26,7 +26,7 @@ use crate::undone::{Folders, Outcome, RevertedChanges, read_json};
 pub(crate) use keys::keyring;
 
 const CLUSTERS: &str = "federation/clusters.bin";
-const HOLDS: &str = "holds.json";
+pub(crate) const HOLDS: &str = "holds.json";
 const PAUSED: &str = "paused.json";
 const REVOKED: &str = "identity/revoked.json";
 

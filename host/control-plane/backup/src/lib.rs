@@ -1,7 +1,8 @@
 //! Backs up a running or stopped mesh, and restores it. All functions block.
 //!
 //! In reading order: `archive` (the file format), [`snapshots`] (copies of the open databases),
-//! `mesh_folder`, `create` (a backup), `events`, `undone`, `kept` and `usage` (the changes that a restore
+//! `mesh_folder`, `create` (a backup), `damage` and `set_aside` (damaged files),
+//! `events`, `undone`, `kept` and `usage` (the changes that a restore
 //! reverts and keeps), `restore`, `marker`, `swap` and `replaced` (putting an archive in place).
 //! `owner` ties a data folder to one mesh.
 //! [`transfer`] moves a mesh between its data folder and a database. [`unaudited`] gets offline commands
@@ -18,6 +19,7 @@
 
 mod archive;
 mod create;
+mod damage;
 mod error;
 mod events;
 mod exported_usage;
@@ -27,6 +29,7 @@ mod mesh_folder;
 mod owner;
 mod replaced;
 mod restore;
+mod set_aside;
 pub mod snapshots;
 mod swap;
 pub mod transfer;
@@ -36,6 +39,7 @@ mod usage;
 
 pub use archive::{Contents, Header};
 pub use create::{Backup, back_up, back_up_to_file};
+pub use damage::Damaged;
 pub use error::Error;
 pub use kept::KeptChanges;
 pub use marker::Marker;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, cannot};
 
-const MARKER: &str = "restored.json";
+pub(crate) const MARKER: &str = "restored.json";
 
 /// A file that a restore leaves behind, so that the next start records a `GAP` audit event and
 /// deletes erased data.

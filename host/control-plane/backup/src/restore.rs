@@ -17,6 +17,7 @@ use crate::marker::Marker;
 use crate::mesh_folder::{self, MeshFolder};
 use crate::owner::Owner;
 use crate::swap;
+use crate::transfer::REPLACED_MESH_FILES;
 use crate::undone::{Folders, RevertedChanges};
 
 /// Where to restore a backup.
@@ -43,6 +44,9 @@ pub struct Plan {
     pub kept: KeptChanges,
     /// `None` if the backup has no mesh folder, or its place is unknown or read-only.
     pub mesh_folder: Option<MeshFolder>,
+    /// The files of revoked grants that the mesh folder has again. The restore moves them away.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stale_grants: Vec<String>,
     /// Whether it suspends the API keys and grants.
     pub suspended: bool,
     /// Whether it applies an audit export.
@@ -57,7 +61,11 @@ impl Plan {
     /// The lines of [`Marker::summary`]. They hold no names, since an event cannot be erased.
     fn summary(&self) -> String {
         let is_written = self.mesh_folder.as_ref().is_some_and(|it| it.is_written);
-        let restore = json!({ "suspended": self.suspended, "mesh_folder_written": is_written });
+        let restore = json!({
+            "suspended": self.suspended,
+            "mesh_folder_written": is_written,
+            "damaged_files": self.backup.damaged.len(),
+        });
         let undone = json!(self.undone);
         let kept = json!(self.kept);
         let mut lines = Vec::new();
@@ -152,6 +160,7 @@ impl Restore {
         if self.plan.suspended {
             kept::suspend(&staging, times).map_err(not_written)?;
         }
+        self.move_stale_grants()?;
         let folder = self.plan.mesh_folder.as_ref().filter(|it| it.is_written);
         if let Some(folder) = folder {
             folder.begin().map_err(cannot("write to", &folder.path))?;
@@ -174,6 +183,24 @@ impl Restore {
                 .map_err(cannot("write to", &folder.path))?;
         }
         swap::finish_restore(&self.data_dir)
+    }
+
+    fn move_stale_grants(&self) -> Result<(), Error> {
+        let Some(folder) = &self.plan.mesh_folder else {
+            return Ok(());
+        };
+        for file in &self.plan.stale_grants {
+            let path = folder.path.join(file);
+            let aside = self.data_dir.join(REPLACED_MESH_FILES).join(file);
+            fs::read(&path)
+                .and_then(|text| {
+                    kgents_atomic_file::write(&aside, &text, kgents_atomic_file::PRIVATE)
+                })
+                .and_then(|()| fs::remove_file(&path))
+                .and_then(|()| kgents_atomic_file::sync_parent(&path))
+                .map_err(cannot("remove the revoked grant", &path))?;
+        }
+        Ok(())
     }
 
     fn marker(&self, now_ms: u64) -> Result<Marker, Error> {
@@ -216,6 +243,12 @@ impl Restore {
     }
 }
 
+/// Whether `kgents access grant` writes files with such a path.
+fn is_grant(file: &str) -> bool {
+    let name = file.strip_prefix("policies/grant-");
+    name.is_some_and(|name| !name.contains('/'))
+}
+
 const fn stopped<'a>(present: &'a Path, backup: &'a Path) -> Folders<'a> {
     Folders {
         present,
@@ -227,13 +260,17 @@ const fn stopped<'a>(present: &'a Path, backup: &'a Path) -> Folders<'a> {
 /// Extracts an archive, and adds the later changes that must stay.
 fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Result<Plan, Error> {
     create_private_dir(folders.backup).map_err(cannot("create", folders.backup))?;
-    let (backup, files) = archive::extract(BufReader::new(input), folders.backup)?;
+    let (mut backup, files) = archive::extract(BufReader::new(input), folders.backup)?;
     if !folders.backup.join("state.redb").is_file() {
         return Err(Error::Damaged("it has no `state.redb`".to_owned()));
     }
     let backup_ms = backup.header.created_ms;
     let now_ms = target.now_ms;
-    let mut undone = folders.compare(backup_ms);
+    let set_aside = folders.set_aside_damage(now_ms).map_err(|why| {
+        cannot("set aside the damaged files in", folders.backup)(io::Error::other(why.to_string()))
+    })?;
+    let mut undone = folders.compare(backup_ms, &set_aside);
+    backup.damaged = set_aside.damaged;
     let mut exported = None;
     if !target.audit_exports.is_empty() {
         let keyring = kept::keyring(folders.backup)?;
@@ -264,11 +301,17 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
     let mesh_folder = path.map(|path| MeshFolder::plan(path, files, &kept.policies_deleted));
     // A place that nobody chose may be read-only, as in a pod. That must not fail the restore.
     let mesh_folder = mesh_folder.filter(|it| target.mesh_dir.is_some() || it.is_feasible());
+    let mut stale_grants = Vec::new();
     if let Some(folder) = &mesh_folder {
         let lost = "the mesh folder's later edits, such as a new `forbid`, are not in the backup";
         undone.note_unknown(folder.is_written.then(|| lost.to_owned()));
         let is_back = |file: &String| folder.path.join(file).exists();
-        for file in kept.policies_deleted.extract_if(.., is_back) {
+        // Another file may have a `forbid`, so removing it could give access.
+        let is_revoked = |file: &String| is_grant(file) && !folders.was_in_force(file);
+        let is_stale_grant = |file: &&String| is_revoked(file) && is_back(file);
+        stale_grants.extend(kept.policies_deleted.iter().filter(is_stale_grant).cloned());
+        let is_doubtful = |file: &String| !is_revoked(file) && is_back(file);
+        for file in kept.policies_deleted.extract_if(.., is_doubtful) {
             let back = format!("`{file}` was out of force, but the mesh folder has it; delete it");
             undone.note_unknown(Some(back));
         }
@@ -278,6 +321,7 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
         undone,
         kept,
         mesh_folder,
+        stale_grants,
         suspended: false,
         has_audit_export: exported.is_some(),
         usage,

@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use crate::error::if_present;
 use crate::events::{Changes, is_change};
+use crate::set_aside::SetAside;
 
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -55,7 +56,7 @@ pub struct RevertedChanges {
     pub tokens_spent: u64,
     /// The reservations of the calls that were running at the backup, which count as spent.
     pub tokens_reserved: u64,
-    /// Failed comparisons, and any damage in the backup's trail.
+    /// Failed comparisons, and what the backup's damaged files lose.
     pub warnings: Vec<String>,
     /// The owners in those records. Agents still have their tasks and conversations, so these are kept.
     #[serde(skip)]
@@ -86,8 +87,10 @@ pub(crate) struct Folders<'a> {
 
 impl Folders<'_> {
     /// A damaged data folder must not prevent its restore, so failures become warnings.
-    pub fn compare(&self, backup_ms: u64) -> RevertedChanges {
+    pub fn compare(&self, backup_ms: u64, set_aside: &SetAside) -> RevertedChanges {
         let mut undone = RevertedChanges {
+            are_revocations_unknown: set_aside.may_lack_revocations,
+            warnings: set_aside.losses.clone(),
             is_other_mesh: is_other_mesh(self.present, self.backup),
             ..RevertedChanges::default()
         };
@@ -96,13 +99,13 @@ impl Folders<'_> {
             ("compare the legal holds", self.holds(&mut undone)),
             ("compare the paused agents", self.pauses(&mut undone)),
             ("find the running calls", self.reservations(&mut undone)),
-            ("verify the backup's trail", self.verify()),
         ];
         for (what, result) in results {
             let warning = result.err().map(|error| format!("cannot {what}: {error}"));
             undone.warnings.extend(warning);
         }
-        let trails = self.trails(&mut undone, backup_ms).err();
+        let trails = self.trails(&mut undone, backup_ms, set_aside.is_log_cut);
+        let trails = trails.err();
         undone.note_unknown(trails.map(|error| format!("cannot compare the trails: {error}")));
         undone
     }
@@ -144,7 +147,7 @@ impl Folders<'_> {
         Ok(())
     }
 
-    fn trails(&self, undone: &mut RevertedChanges, backup_ms: u64) -> Outcome {
+    fn trails(&self, undone: &mut RevertedChanges, backup_ms: u64, is_cut: bool) -> Outcome {
         if !self.present.join("audit").exists() {
             return Err("the data folder has none, so later changes are unknown".into());
         }
@@ -169,7 +172,9 @@ impl Folders<'_> {
                 is_shared = is_kept;
                 kept = backup.next().transpose()?;
             }
-            undone.add(&record, is_kept, backup_ms);
+            // The backup's tables have the effects of the records that were set aside.
+            let is_set_aside = is_cut && began_ms(&record) < backup_ms;
+            undone.add(&record, is_kept || is_set_aside, backup_ms);
         }
         undone.trail.continues_backup = is_shared && kept.is_none() && !undone.is_other_mesh;
         undone.trail.precedes_backup = is_shared && kept.is_some();
@@ -196,11 +201,13 @@ impl Folders<'_> {
         undone.tokens_reserved = open.into_values().fold(0, u64::saturating_add);
         Ok(())
     }
+}
 
-    fn verify(&self) -> Outcome {
-        match kgents_audit::verify(&self.backup.join("audit"))?.first_bad {
-            Some(bad) => Err(format!("record {} is damaged: {}", bad.index, bad.why).into()),
-            None => Ok(()),
+fn began_ms(record: &Record) -> u64 {
+    match record {
+        Record::Intent(intent) => intent.timestamp_ms,
+        Record::Outcome(outcome) => {
+            read_timestamp(&outcome.event.spec.timestamp).unwrap_or_default()
         }
     }
 }

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
-use kgents_backup::{Backup, Error, Plan, Restore, Target};
+use kgents_backup::{Backup, Contents, Error, Plan, Restore, Target};
 use serde_json::{Value, json};
 
 use super::Context;
@@ -15,7 +15,7 @@ use crate::cli::{BackupArgs, RestoreArgs};
 use crate::clock;
 use crate::exit::{Exit, Failure};
 use crate::output::print_stderr;
-use listing::{RESUME, describe, left_out};
+use listing::{RESUME, damaged, describe, left_out};
 
 /// `kubectl exec` users mean a file on their own machine, and the image has no `tar` for `kubectl cp`.
 const BACKUP_IN_POD: &str = "in a pod, FILE is on the pod's file system, which is mostly read-only; \
@@ -42,13 +42,15 @@ pub fn back_up(args: &BackupArgs, context: &Context) -> Result<Exit, Failure> {
         }
         let contents = kgents_backup::back_up(backup, io::stdout().lock()).map_err(failed)?;
         print_stderr(&left_out(&contents));
+        check_undamaged(&contents, "the archive")?;
         return Ok(Exit::Done);
     }
-    let contents = kgents_backup::back_up_to_file(backup, &args.file)
+    let (contents, written) = kgents_backup::back_up_to_file(backup, &args.file)
         .map_err(|error| write_failure(error, &args.file))?;
     if is_in_pod() {
         context.output.note(&format!("note: {BACKUP_IN_POD}"));
     }
+    check_undamaged(&contents, &format!("`{}`", written.display()))?;
     let shown = json!({ "file": args.file.to_string_lossy(), "backup": contents });
     context.output.show(&shown, |_| {
         format!(
@@ -62,6 +64,19 @@ pub fn back_up(args: &BackupArgs, context: &Context) -> Result<Exit, Failure> {
         )
     });
     Ok(Exit::Done)
+}
+
+/// Fails if the mesh has damaged files, so that a scheduled backup does not pass for years.
+fn check_undamaged(contents: &Contents, archive: &str) -> Result<(), Failure> {
+    if contents.damaged.is_empty() {
+        return Ok(());
+    }
+    let files = damaged(contents).join("; ");
+    let message = format!("wrote {archive}, but the mesh has damaged files: {files}");
+    Err(Failure::new(Exit::Failed, "BACKUP_HAS_DAMAGE", message).hint(
+        "keep your earlier backups; `kgents restore` accepts this one too, and sets the damaged files \
+         aside; for a damaged audit log, stop the mesh and run `kgents audit repair`",
+    ))
 }
 
 /// Explains in a pod why `file` cannot be written.

@@ -21,6 +21,7 @@ use crate::mesh_folder::ran_on_defaults;
 use crate::undone::{Folders, Outcome, RevertedChanges, read_json};
 
 const TOMBSTONES: &str = "tombstones.json";
+const POLICY_DIGESTS: &str = "policy-digests.json";
 /// The folder of the pinned tools. Each file is `AGENT.json` or `AGENT.NAMESPACE.json`.
 const PINS: &str = "tools";
 
@@ -171,6 +172,15 @@ impl Folders<'_> {
         Ok(())
     }
 
+    /// Whether a Cedar file was in force when the mesh last ran, as a grant that was given again is.
+    pub(crate) fn was_in_force(&self, file: &str) -> bool {
+        let digests: Value = read_json(self.present, POLICY_DIGESTS).unwrap_or_default();
+        digests
+            .get("sources")
+            .and_then(|all| all.get(file))
+            .is_some()
+    }
+
     /// The files and resources with policies at the backup, and none when the mesh last ran.
     fn deleted_policies(&self, undone: &RevertedChanges) -> Outcome<BTreeSet<String>> {
         if !undone.trail.continues_backup || ran_on_defaults(self.present) {
@@ -180,12 +190,10 @@ impl Folders<'_> {
             let sources = digests.get("sources")?.as_object()?.keys();
             Some(sources.map(|source| file_of(source).to_owned()).collect())
         };
-        Ok(
-            match self.read::<Value>("policy-digests.json")?.map(files) {
-                [Some(present), Some(backup)] => &backup - &present,
-                _ => BTreeSet::new(),
-            },
-        )
+        Ok(match self.read::<Value>(POLICY_DIGESTS)?.map(files) {
+            [Some(present), Some(backup)] => &backup - &present,
+            _ => BTreeSet::new(),
+        })
     }
 }
 

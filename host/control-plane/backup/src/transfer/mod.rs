@@ -1,7 +1,8 @@
 //! Moves a mesh between its data folder and PostgreSQL.
 //!
 //! In reading order: `layout` (the entries of a data folder), `storage` (one interface to both
-//! places), `copy` (copies and compares), `leadership`, the two directions, and `live` (for backups).
+//! places), `copy` (copies and compares), `leadership`, the two directions, `live` (for backups), and
+//! `repair`, which also must be the only writer.
 //!
 //! INVARIANT: while a folder's entries are moved, it is linked to the database, so it cannot run a
 //! mesh of its own. The change of the database's phase is the one step that moves the mesh.
@@ -15,6 +16,7 @@ mod import;
 mod layout;
 mod leadership;
 mod live;
+mod repair;
 mod storage;
 
 use std::path::PathBuf;
@@ -26,6 +28,7 @@ pub use import::import;
 pub(crate) use layout::RESOURCES_FILE;
 pub use layout::unfinished;
 pub(crate) use live::{copy_live_tables, stored_configuration};
+pub use repair::repair_log;
 pub(crate) use storage::RESOURCES;
 
 /// The result of a transfer.

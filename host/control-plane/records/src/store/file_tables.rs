@@ -85,13 +85,29 @@ impl FileTables {
             .map_err(|_| io::Error::from(io::ErrorKind::StorageFull).into())
     }
 
-    /// Copies the last commit to a file of the same name in `folder`. Writers do not wait for it.
+    /// Copies the last commit to a file of the same name in `folder`. Writers wait only while the
+    /// file's bytes are copied.
+    ///
+    /// A damaged file is copied as it is. redb verifies checksums only when it opens a file, so a copy
+    /// of the rows would give the damage valid ones.
     pub fn copy_into(&self, folder: &Path) -> Result<(), Error> {
-        let copy = file::open(
-            &folder.join(self.path.file_name().unwrap_or_default()),
-            |_| Ok(()),
-        )?;
+        let path = folder.join(self.path.file_name().unwrap_or_default());
+        self.copy_bytes(&path)?;
+        match file::open(&path, |_| Ok(())) {
+            Err(Error::Damaged { .. }) => return self.copy_bytes(&path),
+            checked => drop(checked?),
+        }
+        // Its free pages have deleted rows.
+        fs::remove_file(&path)?;
+        let copy = file::open(&path, |_| Ok(()))?;
         self.copy_all(&*self.database()?, &copy)
+    }
+
+    fn copy_bytes(&self, to: &Path) -> Result<(), Error> {
+        let db = self.database()?;
+        let no_commits = db.begin_write()?;
+        fs::copy(&self.path, to)?;
+        Ok(no_commits.abort()?)
     }
 
     /// The names of all tables in the file, including those that it was not opened with.

@@ -29,7 +29,7 @@ impl Store {
         mark_vectors_clean(&*self.tables)
     }
 
-    /// Copies the last commit to a file of the same name in `folder`. Writers do not wait for it.
+    /// Copies the file to `folder`, as [`FileTables::copy_into`](super::FileTables::copy_into) does.
     ///
     /// # Errors
     /// Also if the tables are in a database, which has backups of its own.

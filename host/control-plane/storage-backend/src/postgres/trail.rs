@@ -250,6 +250,10 @@ impl File {
                 break;
             }
             if pool.cipher.mac(self.id, start, bytes) != column::<&[u8]>(row, 2)? {
+                // The chunks before it are still readable.
+                if extent.end() > offset {
+                    break;
+                }
                 return Err(altered(&format!(
                     "the audit trail at byte {start} of a file"
                 )));

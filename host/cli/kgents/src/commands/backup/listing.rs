@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use kgents_audit::timestamp;
+use kgents_backup::transfer::REPLACED_MESH_FILES;
 use kgents_backup::{Contents, KeptChanges, Plan, RevertedChanges};
 use kgents_types::caller::display_path;
 
@@ -39,6 +40,14 @@ pub fn left_out(contents: &Contents) -> String {
     lines.join("\n")
 }
 
+/// Names each damaged file, with its damage.
+pub fn damaged(contents: &Contents) -> Vec<String> {
+    let files = contents.damaged.iter();
+    files
+        .map(|damaged| one_line(&format!("`{}`: {}", damaged.file, damaged.why)))
+        .collect()
+}
+
 /// Lists all effects of a restore.
 pub fn describe(plan: &Plan) -> String {
     let header = &plan.backup.header;
@@ -67,6 +76,8 @@ pub fn describe(plan: &Plan) -> String {
     } else {
         lines.push(REDACTED.to_owned());
     }
+    let files = damaged(&plan.backup).into_iter();
+    lines.extend(files.map(|file| format!("warning: the backup has the damaged file {file}")));
     let warnings = undone.warnings.iter();
     lines.extend(warnings.map(|warning| format!("warning: {}", one_line(warning))));
     if undone.are_revocations_unknown {
@@ -92,6 +103,10 @@ fn mesh_folder(plan: &Plan) -> Vec<String> {
     } else {
         format!("The mesh folder `{path}` stays as it is, with its policies and grants.")
     }];
+    lines.extend(plan.stale_grants.iter().map(|file| {
+        let file = one_line(file);
+        format!("  except `{file}`, which was revoked; it moves to `{REPLACED_MESH_FILES}` in the data folder")
+    }));
     if !folder.left_out.is_empty() {
         lines.push(
             "These files of the backup are left out of it; `tar` finds them in `mesh/`:".into(),
