@@ -49,6 +49,7 @@ mod keys;
 mod lifecycle;
 mod linked_folder;
 mod login;
+mod losses;
 mod manual;
 mod matrix;
 mod mesh_questions;

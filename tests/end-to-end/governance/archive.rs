@@ -125,3 +125,65 @@ fn the_archive_gets_a_compressed_segment_as_it_was_written() {
     });
     assert_eq!(upload.body, String::from_utf8_lossy(&plain(&mesh, 0)));
 }
+
+#[test]
+#[ignore = "slow"]
+fn after_a_restore_or_a_rollback_the_archive_continues_in_a_new_folder() {
+    let _folder = kgents_tests::keep_state_in_folder();
+    // This store ignores `If-None-Match`. It has the bodies as text, so they never equal a segment.
+    let objects = Mutex::new(HashMap::<String, String>::new());
+    let bucket = Scripted::start(move |request, reply| {
+        let mut objects = objects.lock().unwrap();
+        let found = if request.method == "PUT" {
+            objects.insert(request.path.clone(), request.body.clone());
+            Some("")
+        } else {
+            objects.get(&request.path).map(String::as_str)
+        };
+        let length = found.unwrap_or_default().len().to_string();
+        let headers = [
+            ("etag", "\"1\""),
+            ("content-length", &length),
+            ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT"),
+        ];
+        reply.head(if found.is_some() { 200 } else { 404 }, &headers);
+        reply.write(found.unwrap_or_default());
+    });
+    let uploads = || {
+        let requests = bucket.received().into_iter();
+        Vec::from_iter(requests.filter(|request| request.method == "PUT"))
+    };
+    let folder_of_next_call = |mesh: &Mesh| {
+        let answer = mesh
+            .client()
+            .say("/agents/b-gent", "how many tokens are left?");
+        let event = answer.header("kgents-event").unwrap();
+        until("the call's upload", || {
+            let upload = uploads().into_iter().find(|it| it.body.contains(event))?;
+            Some(upload.path.split_once("/audit/")?.0.to_owned())
+        })
+    };
+    let mut mesh = Mesh::with(archive_setup(&bucket, &KEYS));
+    mesh.json(&["backup", "mesh.tar"]);
+    let first = folder_of_next_call(&mesh);
+    mesh.stop();
+    mesh.json(&["restore", "mesh.tar", "--yes"]);
+    mesh.up();
+    mesh.stop();
+    let copy = mesh.scratch().join("copy");
+    let mut command = std::process::Command::new("cp");
+    command.arg("-a").arg(mesh.data()).arg(&copy);
+    assert!(command.status().unwrap().success());
+    mesh.up();
+    let second = folder_of_next_call(&mesh);
+    mesh.stop();
+    std::fs::remove_dir_all(mesh.data()).unwrap();
+    std::fs::rename(copy, mesh.data()).unwrap();
+    mesh.up();
+    let third = folder_of_next_call(&mesh);
+    assert!(second.starts_with(&format!("{first}/since-")), "{second}");
+    assert!(third.starts_with(&format!("{first}/since-")) && third != second);
+    let paths = Vec::from_iter(uploads().into_iter().map(|upload| upload.path));
+    let distinct = std::collections::BTreeSet::from_iter(&paths);
+    assert_eq!(distinct.len(), paths.len(), "{paths:?}");
+}

@@ -60,15 +60,25 @@ pub fn last_head(disk: &dyn Disk, keys: &Keyring) -> Result<Option<Head>, Error>
 /// Returns the stored note of the head at `size` records, without verifying it.
 pub fn note_at(disk: &dyn Disk, size: u64) -> Result<Option<String>, Error> {
     let links = crate::chain::load(disk)?.links;
-    for link in links
-        .iter()
-        .rev()
-        .filter(|link| link.header.first <= size)
-        .take(2)
-    {
-        let name = file_name(link.number, Part::Heads);
-        let bytes = disk.open(&name).and_then(|file| read_all(&*file, 0));
-        let bytes = bytes.map_err(|error| Failure::new("read", &name, error))?;
+    let segments = links.iter().map(|link| (link.number, link.header.first));
+    note_in(disk, &Vec::from_iter(segments), size)
+}
+
+/// Like [`note_at`], for a log whose segments have these numbers and first records.
+pub(crate) fn note_in(
+    disk: &dyn Disk,
+    segments: &[(u64, u64)],
+    size: u64,
+) -> Result<Option<String>, Error> {
+    // The head is in the segment of its last record, or in a later one that begins there.
+    let earlier = segments.iter().rposition(|(_, first)| *first < size);
+    let candidates = segments.iter().skip(earlier.unwrap_or(0));
+    for (number, _) in candidates.take_while(|(_, first)| *first <= size) {
+        let name = file_name(*number, Part::Heads);
+        let bytes = match disk.open(&name).and_then(|file| read_all(&*file, 0)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            read => read.map_err(|error| Failure::new("read", &name, error))?,
+        };
         let mut rest = bytes.as_slice();
         while let Some((note, after)) = split_first(rest) {
             let note = String::from_utf8_lossy(note);

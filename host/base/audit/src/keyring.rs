@@ -99,6 +99,12 @@ impl Keyring {
         self.current.name().split('/').nth(1).unwrap_or_default()
     }
 
+    /// The key in `vkey`, which identifies the log.
+    #[must_use]
+    pub fn first(&self) -> &VerifierKey {
+        self.rotations.first().map_or(&self.current, |it| &it.old)
+    }
+
     /// Whether `key` is the current key, or was the key when the log had `size` records.
     #[must_use]
     pub fn allows(&self, key: &str, size: u64) -> bool {

@@ -17,7 +17,8 @@
 //! - [`Sealed`]: caches of what was read from sealed segments;
 //! - [`consistency`] and [`witness`]: cosigning by other clusters;
 //! - [`retention`], [`subjects`] and [`erased`]: expiry and erasure;
-//! - [`ClosedLog`] and [`restores`]: what a restore changes and records;
+//! - [`ClosedLog`]: what a restore changes;
+//! - [`anchor`], [`repair`] and [`gaps`]: how a loss is noticed, survived and shown;
 //! - `simulation`: a fault-injecting disk for tests, behind the feature of that name.
 //!
 //! INVARIANT: once [`Log::durable`] resolves `Ok` for a position, that record survives any
@@ -38,6 +39,7 @@
 //!   heads would make any rewrite verify.
 //! - Signed notes are written here, since the `signed_note` crate would add a second Ed25519.
 
+pub mod anchor;
 pub mod calls;
 mod chain;
 mod closed;
@@ -52,6 +54,7 @@ mod error;
 pub mod event;
 mod following;
 pub mod frame;
+pub mod gaps;
 mod group;
 pub mod groups;
 mod heads;
@@ -69,8 +72,8 @@ mod queue;
 mod recent;
 pub mod record;
 mod recovery;
+pub mod repair;
 pub mod replay;
-pub mod restores;
 pub mod retention;
 mod scan;
 mod sealed;

@@ -195,6 +195,15 @@ impl Log {
         self.inner.recent.set_limit(bytes_max);
     }
 
+    /// The stored note of the head at `size` records. Blocks.
+    pub(crate) fn note_at(&self, size: u64) -> Result<Option<String>, Error> {
+        let spans = self.inner.spans.lock();
+        let spans = spans.unwrap_or_else(PoisonError::into_inner);
+        let segments = Vec::from_iter(spans.iter().map(|span| (span.number, span.first)));
+        drop(spans);
+        crate::heads::note_in(self.disk(), &segments, size)
+    }
+
     pub(crate) fn recent(&self) -> &Recent {
         &self.inner.recent
     }

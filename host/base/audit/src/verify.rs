@@ -2,8 +2,8 @@
 //! hash and the signed heads.
 //!
 //! Limitations:
-//! - A rollback of the entire log, with its heads, leaves no trace. To detect one, store a head
-//!   elsewhere.
+//! - A rollback of the entire log, with its heads, leaves no trace in it. The
+//!   [`anchor`](crate::anchor), or any other head that is stored elsewhere, detects one.
 //! - Unsigned records can be rewritten together with their checksums. That window closes within
 //!   `Config::head_ms`, and records that stay unsigned too long count as damage (see `unsigned`).
 //! - The key stored in the folder does not prove who wrote the log. Pass a trusted key if you have
@@ -20,6 +20,7 @@ use crate::chain::{self, Link};
 use crate::compression::SegmentFile;
 use crate::disk::{Disk, FsDisk};
 use crate::error::{Damage, Error, Failure};
+use crate::gaps::{Gap, Gaps};
 use crate::heads;
 use crate::integrity::{IntegrityCheck, Leaves, RecordView};
 use crate::keyring::{self, Keyring, VERIFIER_FILE};
@@ -28,7 +29,6 @@ use crate::note::{Head, VerifierKey};
 use crate::open_intents::OpenIntents;
 use crate::record::{RecordSummary, name_in};
 use crate::recovery::read_leaves;
-use crate::restores::Restore;
 use crate::retention;
 use crate::scan::{Bad, Scan, ScanItem};
 use crate::segment::{Header, Part, file_name};
@@ -37,7 +37,7 @@ use crate::tail::is_torn;
 pub use parallel::verify_from;
 
 /// The result of verifying a log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// Whether no damage was found.
     pub ok: bool,
@@ -50,9 +50,9 @@ pub struct Report {
     /// The first damage found, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_bad: Option<FirstBad>,
-    /// The restores that the log records, up to the first bad record.
+    /// The gaps that the log records, up to the first bad record.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub restores: Vec<Restore>,
+    pub gaps: Vec<Gap>,
     /// Number of records that no head covers yet.
     #[serde(skip)]
     pub unsigned: u64,
@@ -153,7 +153,7 @@ struct Verifier<'a> {
     integrity: IntegrityCheck,
     open: OpenIntents,
     events: u64,
-    restores: Vec<Restore>,
+    gaps: Gaps,
     head: Option<Head>,
     torn_bytes: u64,
 }
@@ -165,7 +165,7 @@ impl<'a> Verifier<'a> {
             integrity: IntegrityCheck::new(Tree::default()),
             open: OpenIntents::default(),
             events: 0,
-            restores: Vec::new(),
+            gaps: Gaps::default(),
             head: None,
             torn_bytes: 0,
         }
@@ -176,7 +176,7 @@ impl<'a> Verifier<'a> {
         Report {
             ok: first_bad.is_none(),
             events: self.events,
-            restores: self.restores,
+            gaps: self.gaps.open,
             unknown: self.open.count(),
             unsigned: size.saturating_sub(self.head.as_ref().map_or(0, |head| head.size)),
             torn_bytes: self.torn_bytes,
@@ -321,7 +321,7 @@ impl<'a> Verifier<'a> {
         self.integrity.check_record(view, leaves)?;
         if matches!(summary, RecordSummary::Outcome(_)) {
             self.events = self.events.saturating_add(1);
-            self.restores.extend(Restore::in_record(view.payload));
+            self.gaps.note(view.payload);
         }
         self.open.note(summary, view.index, view.payload);
         Ok(())

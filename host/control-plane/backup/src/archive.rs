@@ -12,7 +12,6 @@ use std::path::{Component, Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::damage::Damaged;
 use crate::error::{Error, cannot};
 
 /// Format 1 has no `mesh/`.
@@ -77,6 +76,28 @@ pub struct Contents {
     /// The files that were already damaged in the data folder.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<Damaged>,
+}
+
+/// A damaged file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Damaged {
+    /// Its path in the data folder.
+    pub file: String,
+    /// What is wrong with it.
+    pub why: String,
+}
+
+impl Damaged {
+    pub(crate) fn new(file: &str, why: impl ToString) -> Self {
+        Self {
+            file: file.to_owned(),
+            why: why.to_string(),
+        }
+    }
+
+    pub(crate) fn in_log(bad: &kgents_audit::FirstBad) -> Self {
+        Self::new(&format!("audit/{}", bad.file), &bad.why)
+    }
 }
 
 /// Hashes and counts the bytes that are read through it.

@@ -15,8 +15,8 @@ use kgents_config::run::{LOCK_FILE, RUN_FILE};
 use kgents_storage_backend::State;
 use kgents_storage_backend::postgres::Database;
 
-use crate::archive::{Contents, Header, Writer, is_state};
-use crate::damage::{self, Damaged, TABLE_FILES};
+use crate::archive::{Contents, Damaged, Header, Writer, is_state};
+use crate::damage::{self, TABLE_FILES};
 use crate::error::{Error, cannot, if_present};
 use crate::mesh_folder::{self, Collected};
 use crate::{snapshots, swap, transfer};
@@ -384,7 +384,7 @@ mod tests {
         let archived = |measured| {
             let (file, length) = open_measured(log.disk(), &name, measured).unwrap();
             let mut bytes = Vec::new();
-            let mut reader = TrailFile(&*file, 0).take(length);
+            let mut reader = FileReader::new(&*file, length, is_unreadable);
             reader.read_to_end(&mut bytes).unwrap();
             bytes
         };

@@ -16,10 +16,9 @@ use kgents_records::store::{self, FileTables};
 use kgents_storage_api::Documents;
 use kgents_svid::Authorities;
 use kgents_types::error_chain;
-use serde::Serialize;
 use serde::de::IgnoredAny;
 
-use crate::archive::is_state;
+use crate::archive::{Damaged, is_state};
 use crate::transfer::RESOURCES_FILE;
 
 /// The files with tables.
@@ -40,28 +39,6 @@ const UNCHECKED: [&str; 12] = [
     "run.json",
     "stats",
 ];
-
-/// A damaged file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Damaged {
-    /// Its path in the data folder.
-    pub file: String,
-    /// What is wrong with it.
-    pub why: String,
-}
-
-impl Damaged {
-    pub(crate) fn new(file: &str, why: impl ToString) -> Self {
-        Self {
-            file: file.to_owned(),
-            why: why.to_string(),
-        }
-    }
-
-    pub(crate) fn in_log(bad: &kgents_audit::FirstBad) -> Self {
-        Self::new(&format!("audit/{}", bad.file), &bad.why)
-    }
-}
 
 /// Finds the first damage in a mesh's log, or a loss since the mesh's last start. A log that cannot be
 /// verified counts as damaged.

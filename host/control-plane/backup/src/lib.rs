@@ -37,9 +37,8 @@ pub mod unaudited;
 mod undone;
 mod usage;
 
-pub use archive::{Contents, Header};
+pub use archive::{Contents, Damaged, Header};
 pub use create::{Backup, back_up, back_up_to_file};
-pub use damage::Damaged;
 pub use error::Error;
 pub use kept::KeptChanges;
 pub use marker::Marker;

@@ -4,7 +4,6 @@
 //! would reach their keys and content in the data folder.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use kgents_audit::anchor::{self, Anchor, has_segments};
 use kgents_audit::keys::SIGNER_FILE;
@@ -14,25 +13,14 @@ use kgents_records::store::Store;
 use kgents_storage_api::Documents;
 use serde_json::json;
 
-use crate::damage::{self, Damaged, TABLE_FILES};
+use crate::damage::{self, TABLE_FILES};
 use crate::kept::{HOLDS, keyring};
 use crate::marker::MARKER;
-use crate::undone::{Folders, Outcome, is_other_mesh};
+use crate::swap::folder_for_damaged_log;
+use crate::undone::{Folders, Outcome, SetAside, is_other_mesh};
 
 /// The legal hold that stands in for those of a damaged file.
 const HOLD: &str = "damaged-holds";
-
-/// What was damaged in a backup, and what became of it.
-#[derive(Default)]
-pub(crate) struct SetAside {
-    pub damaged: Vec<Damaged>,
-    /// A sentence for each file whose content is lost.
-    pub losses: Vec<String>,
-    /// Whether such a file may have had revocations.
-    pub may_lack_revocations: bool,
-    /// Whether the log lacks records from before the backup.
-    pub is_log_cut: bool,
-}
 
 impl Folders<'_> {
     /// Changes only the backup.
@@ -100,7 +88,7 @@ impl Folders<'_> {
         let cluster = self.cluster(&anchor);
         self.take_present_signer()?;
         let disk = FsDisk::open(&dir)?;
-        let aside = unused_folder(self.backup);
+        let aside = folder_for_damaged_log(self.backup);
         let repaired = repair::repair(&disk, &keys, &anchor, &aside)?;
         let is_empty = !has_segments(&disk)?;
         let missing = is_empty.then(|| "the backup has no audit log".to_owned());
@@ -147,15 +135,4 @@ impl Folders<'_> {
         }
         Ok(())
     }
-}
-
-/// A new folder for the files of a damaged log. An import leaves such a name in the data folder.
-pub(crate) fn unused_folder(data_dir: &Path) -> PathBuf {
-    let mut folder = data_dir.join("audit.damaged");
-    let mut number = 1_u64;
-    while folder.symlink_metadata().is_ok() {
-        number += 1;
-        folder = data_dir.join(format!("audit.{number}.damaged"));
-    }
-    folder
 }

@@ -147,6 +147,17 @@ fn unused(path: &Path) -> PathBuf {
     candidate
 }
 
+/// A new folder for the files of a damaged log. An import leaves such a name in the data folder.
+pub(crate) fn folder_for_damaged_log(data_dir: &Path) -> PathBuf {
+    let mut folder = data_dir.join("audit.damaged");
+    let mut number = 1_u64;
+    while folder.symlink_metadata().is_ok() {
+        number += 1;
+        folder = data_dir.join(format!("audit.{number}.damaged"));
+    }
+    folder
+}
+
 /// Renames durably.
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;

@@ -15,9 +15,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::archive::Damaged;
 use crate::error::if_present;
 use crate::events::{Changes, is_change};
-use crate::set_aside::SetAside;
 
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -76,6 +76,18 @@ pub(crate) struct LaterTrail {
     /// Whether it is only the beginning of the backup's.
     pub precedes_backup: bool,
     pub changes: Changes,
+}
+
+/// What was damaged in a backup, and what became of it.
+#[derive(Default)]
+pub(crate) struct SetAside {
+    pub damaged: Vec<Damaged>,
+    /// A sentence for each file whose content is lost.
+    pub losses: Vec<String>,
+    /// Whether such a file may have had revocations.
+    pub may_lack_revocations: bool,
+    /// Whether the log lacks records from before the backup.
+    pub is_log_cut: bool,
 }
 
 pub(crate) struct Folders<'a> {
@@ -322,7 +334,7 @@ mod tests {
             backup: &dir.path().join("backup"),
             is_running: false,
         };
-        let undone = folders.compare(0);
+        let undone = folders.compare(0, &SetAside::default());
         assert!(undone.is_other_mesh);
         assert_eq!(undone.holds_released, ["case".to_owned()].into());
         assert!(undone.warnings[0].contains("joined.json"), "{undone:?}");

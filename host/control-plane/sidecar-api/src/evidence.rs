@@ -162,6 +162,16 @@ impl Evidence for Facts<'_> {
         self.quota.admits_record(record)
     }
 
+    fn lost_log(&self, description: &str) -> AgentAuditEvent {
+        self.sidecars.event(
+            ActionType::Gap,
+            self.sender.principal.svid(),
+            self.sender.id,
+            &format!("the sidecar says: {description}"),
+            Some(Reason::LogLost),
+        )
+    }
+
     fn rejection(&mut self, what: &str) -> AgentAuditEvent {
         let svid = self.sender.principal.svid();
         let id = self.sender.id;

@@ -26,6 +26,8 @@ pub(crate) const NAME_BYTES_MAX: usize = 2048;
 const CANCELLED_MAX: usize = 256;
 /// Replaces the target of a call that the sidecar's agent is not known to have been allowed.
 const UNVERIFIED_TARGET: &str = "(unverified)";
+/// More than a sidecar needs to describe a loss of its log.
+const LOSS_CHARACTERS_MAX: usize = 256;
 /// Leaves room for what the journal adds.
 const RECORD_BYTES_MAX: usize = kgents_audit::record::RECORD_BYTES_MAX - 64 * 1024;
 
@@ -95,6 +97,21 @@ pub(crate) trait Evidence {
 
     /// Builds the audit event for rejected records.
     fn rejection(&mut self, what: &str) -> AgentAuditEvent;
+
+    /// Builds the `GAP` for a loss of the sidecar's own log.
+    fn lost_log(&self, description: &str) -> AgentAuditEvent;
+}
+
+/// The sidecar's words, if the record says that its log has lost records.
+fn reported_loss(record: &Record) -> Option<String> {
+    let Record::Outcome(Outcome { event, .. }) = record else {
+        return None;
+    };
+    let action = &event.spec.action;
+    let is_loss =
+        action.kind == ActionType::Recover && event.spec.decision.reason == Some(Reason::LogLost);
+    let words = action.operation.as_deref().unwrap_or_default().chars();
+    is_loss.then(|| words.take(LOSS_CHARACTERS_MAX).collect())
 }
 
 impl Sender<'_> {
@@ -110,6 +127,9 @@ impl Sender<'_> {
                 Ok(carried) => {
                     owners = carried;
                     run = None;
+                    if let Some(loss) = reported_loss(&record) {
+                        record = Record::outcome(evidence.lost_log(&loss), None);
+                    }
                 }
                 Err(why) => {
                     tracing::debug!(sidecar = self.id, index, reason = ?why, "rejecting a sidecar's record");

@@ -19,6 +19,11 @@ pub enum Error {
         /// What is wrong with it.
         why: String,
     },
+    /// A trail has lost records, and no event says so yet.
+    #[error(
+        "the trail has a gap: {0}. The mesh records a GAP at its next start; repeat the report then"
+    )]
+    Lost(String),
     /// A report or proof fails verification, or cannot be produced.
     #[error("{0}")]
     Unproven(String),
@@ -37,6 +42,7 @@ impl Error {
             Self::Usage(_) => "usage",
             Self::Audit(error) => error.code(),
             Self::Damaged { .. } => "audit-damaged",
+            Self::Lost(_) => "audit-gap",
             Self::Unproven(_) => "not-proven",
             Self::Decider(error) => error.code(),
             Self::Write(_) => "write",

@@ -7,8 +7,8 @@
 use std::collections::{HashMap, HashSet};
 
 use jiff::Timestamp;
-use kgents_audit::{AgentAuditEvent, Intent, restores};
-use kgents_types::audit::{ActionType, Reason};
+use kgents_audit::{AgentAuditEvent, Intent, gaps};
+use kgents_types::audit::{ActionType, Method, Reason};
 use serde::{Deserialize, Serialize};
 
 /// The state of one trail after the records so far.
@@ -24,7 +24,19 @@ pub struct Tracker {
     /// The sidecars that have not returned, and when each was lost.
     lost: Vec<(String, Timestamp)>,
     /// The gaps that no sidecar can close.
-    permanent: Vec<(Cause, Timestamp)>,
+    permanent: Vec<GapEvent>,
+    /// The time of the nucleus's last event, apart from those of a recovery.
+    last_time: Option<Timestamp>,
+}
+
+/// A `GAP` event.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct GapEvent {
+    pub cause: Cause,
+    /// The earliest time of the missing records; `None` if they may be of any earlier time.
+    pub since: Option<Timestamp>,
+    /// When it was recorded.
+    pub time: Timestamp,
 }
 
 /// The cause of a `GAP` event.
@@ -38,6 +50,8 @@ pub(crate) enum Cause {
     SidecarRestored,
     RecordsDiscarded,
     SidecarLost,
+    /// The log of the nucleus or of a sidecar was removed, cut short or damaged.
+    LogLost,
 }
 
 impl Cause {
@@ -47,11 +61,12 @@ impl Cause {
             return None;
         }
         match event.spec.decision.reason.as_ref()? {
-            Reason::NucleusRestored if restores::is_restore(event) => Some(Self::Restore),
+            Reason::NucleusRestored if gaps::is_restore(event) => Some(Self::Restore),
             Reason::NucleusRestored => Some(Self::Rollback),
             Reason::DatabaseLostWrites => Some(Self::DatabaseLostWrites),
             Reason::SidecarRestored => Some(Self::SidecarRestored),
             Reason::RecordsDiscarded => Some(Self::RecordsDiscarded),
+            Reason::LogLost => Some(Self::LogLost),
             _ => None,
         }
     }
@@ -74,6 +89,9 @@ impl Cause {
             Self::RecordsDiscarded => format!(
                 "Gap: {count} times, a sidecar had already discarded events that the trail lacks."
             ),
+            Self::LogLost => format!(
+                "Gap: an audit log was removed, cut short or damaged {count} times, so events are missing."
+            ),
             Self::SidecarLost => format!(
                 "Gap: sidecars were lost {count} times, and may not have shipped all their events."
             ),
@@ -86,7 +104,7 @@ impl Cause {
 pub struct Missing {
     pub(crate) interrupted: Vec<Timestamp>,
     pub(crate) running: Vec<Timestamp>,
-    pub(crate) gap_events: Vec<(Cause, Timestamp)>,
+    pub(crate) gap_events: Vec<GapEvent>,
 }
 
 impl Tracker {
@@ -116,8 +134,14 @@ impl Tracker {
                 .is_some_and(|text| text.starts_with("returned"))
         };
         if let Some(cause) = Cause::permanent(event) {
-            self.permanent.push((cause, time));
+            // A gap in the nucleus's own records begins after the last of them.
+            let is_own = action.target == gaps::TARGET;
+            let since = if is_own { self.last_time } else { Some(time) };
+            self.permanent.push(GapEvent { cause, since, time });
             return;
+        }
+        if recorder.is_none() && action.method != Method::Recovery {
+            self.last_time = Some(time);
         }
         match (&action.kind, about) {
             (ActionType::Recover, _) => {
@@ -179,10 +203,11 @@ impl Tracker {
                 missing.running.extend(began(intent))
             }
         }
-        let lost = self
-            .lost
-            .iter()
-            .map(|(_, time)| (Cause::SidecarLost, *time));
+        let lost = self.lost.iter().map(|(_, time)| GapEvent {
+            cause: Cause::SidecarLost,
+            since: Some(*time),
+            time: *time,
+        });
         missing.gap_events.extend(lost.chain(self.permanent));
     }
 }

@@ -35,4 +35,4 @@ pub use gaps::{Missing, Tracker};
 pub use live::LiveDetector;
 pub use period::Period;
 pub use report::{Cache, Report, Settings};
-pub use trails::{Checkpoint, Row, Trails};
+pub use trails::{Checkpoint, Row, Trails, check_anchor};

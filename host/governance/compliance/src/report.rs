@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::anomalies::Anomaly;
 use crate::erasures::Erasures;
 use crate::error::Error;
-use crate::gaps::{Cause, Missing};
+use crate::gaps::{Cause, GapEvent, Missing};
 use crate::period::Period;
 use crate::spending::Spending;
 use crate::tools::{ApprovalCounts, Tools};
@@ -30,8 +30,11 @@ pub use cache::Cache;
 /// its residency figures omit model calls and data classes that are not labels. Version 3 has no
 /// spending and no loops. Version 4 takes each id that administration names for a target of access.
 /// Version 5 calls every gap a lost sidecar, and omits the writes that a database lost.
-/// Version 6 lets one caller fill the list of tools.
-pub(crate) const VERSION: u32 = 7;
+/// Version 6 lets one caller fill the list of tools. Version 7 takes every region `eu-*` for one in
+/// the EU, omits lost logs, and has a restore only on its own day.
+pub(crate) const VERSION: u32 = 8;
+/// The area whose regions are known by more than their prefix.
+const EU: &str = "eu";
 /// The most violations to list. All are counted.
 const VIOLATIONS_MAX: usize = 1000;
 
@@ -109,7 +112,7 @@ pub(crate) struct Violation {
 pub(crate) struct Audit {
     pub events: u64,
     pub with_trace: u64,
-    /// Lost sidecars, restores, lost writes of the database, and calls interrupted by a crash.
+    /// Lost logs and sidecars, restores, lost writes of the database, and calls interrupted by a crash.
     pub gaps: u64,
     /// The gaps that are restores of the mesh from a backup.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -226,9 +229,14 @@ impl Counts {
             self.gap_events.extend(all);
             return count(&missing.interrupted) + count(&missing.running);
         }
-        for &(cause, time) in &missing.gap_events {
+        for &GapEvent { cause, since, time } in &missing.gap_events {
+            let day = period.day_of(time);
+            let overlaps = self.version >= 8
+                && day >= period.start
+                && since.is_none_or(|since| period.day_of(since) <= period.end);
             let cause = match cause {
-                _ if !period.has(period.day_of(time)) => continue,
+                _ if !period.has(day) && !overlaps => continue,
+                Cause::LogLost if self.version < 8 => continue,
                 _ if self.version >= 6 => cause,
                 Cause::DatabaseLostWrites => continue,
                 _ => Cause::SidecarLost,
@@ -242,7 +250,9 @@ impl Counts {
     }
 
     const fn has_events(&self, unfinished: u64) -> bool {
-        self.audit.events > 0 || (self.version >= 3 && unfinished + self.audit.running > 0)
+        self.audit.events > 0
+            || (self.version >= 3 && unfinished + self.audit.running > 0)
+            || (self.version >= 8 && self.audit.gaps > 0)
     }
 
     fn add_residency(&mut self, row: &Row<'_>, area: &str) {
@@ -256,6 +266,14 @@ impl Counts {
             let name = label.as_deref().unwrap_or(name);
             name.strip_prefix(area)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+        };
+        let knows_regions = self.version >= 8 && area == EU;
+        let is_region_in_area = |region: &str| {
+            if knows_regions {
+                slug(region).is_some_and(|region| kgents_region::is_in_eu(&region))
+            } else {
+                is_in_area(region)
+            }
         };
         let processing = &spec.processing;
         let residency = &mut self.residency;
@@ -279,7 +297,7 @@ impl Counts {
             })
             .fold(processing.to_region.as_ref(), |worst, next| {
                 std::cmp::min_by_key(worst, next, |region| {
-                    region.map_or(1, |region| 2 * u8::from(is_in_area(region)))
+                    region.map_or(1, |region| 2 * u8::from(is_region_in_area(region)))
                 })
             });
         match (&processing.data_class, region) {
@@ -289,7 +307,7 @@ impl Counts {
                 return residency.other_class += u64::from(is_current);
             }
             (Some(_), None) => residency.unknown_region += 1,
-            (Some(_), Some(region)) if is_in_area(region) => residency.in_region += 1,
+            (Some(_), Some(region)) if is_region_in_area(region) => residency.in_region += 1,
             (Some(class), Some(region)) => {
                 residency.elsewhere += 1;
                 if residency.violations.len() < VIOLATIONS_MAX {

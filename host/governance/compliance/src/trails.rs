@@ -5,12 +5,14 @@ mod scan;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::Timestamp;
+use kgents_audit::anchor::Anchor;
 use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::event::parse_timestamp;
 use kgents_audit::{
-    AgentAuditEvent, Chain, DecisionOutcome, Head, Keyring, Position, Trail, VerifierKey,
+    AgentAuditEvent, Chain, DecisionOutcome, Disk, Head, Keyring, Position, Trail, VerifierKey,
     consistency, last_head, note_at, verify_from,
 };
+use kgents_storage_api::Documents;
 use kgents_types::FailureKind;
 use kgents_types::audit::{ActionType, Method, Reason};
 use schemars::JsonSchema;
@@ -327,6 +329,22 @@ fn check_signed_at(source: &Trail, claimed: &Checkpoint, is_signed: bool) -> Res
             "`signed_at` differs: `{origin}` has no checkpoint of {size} records from that time"
         )))
     }
+}
+
+/// Checks that a mesh's trail has lost no records since its last start. A report could not count
+/// that gap, since it has no event yet.
+///
+/// # Errors
+/// If there is such a loss, or the trail is unreadable or damaged.
+pub fn check_anchor(documents: Documents, trail: &dyn Disk) -> Result<(), Error> {
+    let anchor = Anchor::load(documents)?;
+    let found = match anchor.find_loss(trail) {
+        // Verification names the first damaged record.
+        Err(error) if error.is_damage() => None,
+        found => found?,
+    };
+    let loss = found.or_else(|| anchor.losses().pop());
+    loss.map_or(Ok(()), |loss| Err(Error::Lost(loss)))
 }
 
 fn verify(source: &Trail, trusted: Option<&VerifierKey>, from: u64) -> Result<Checkpoint, Error> {

@@ -1,9 +1,9 @@
-//! The running mesh's part in backups and restores.
+//! The running mesh's part in backups, restores and losses of its audit log.
 
 use crate::layers::Layers;
-use kgents_audit::{DecisionOutcome, restores};
+use kgents_audit::{AgentAuditEvent, DecisionOutcome, gaps};
 use kgents_backup::{Marker, snapshots};
-use kgents_exchange::Notice;
+use kgents_exchange::{Exchange, Notice};
 use kgents_ports::Effects;
 use kgents_storage_backend::State;
 use kgents_storage_backend::postgres::Lease;
@@ -16,19 +16,102 @@ use tokio::task::block_in_place;
 
 /// Keeps a record well below the size limit of the audit log.
 const OWNERS_PER_EVENT: usize = 256;
+/// The log signs a record within a second, unless its disk fails.
+const SIGNING_WAIT_MAX: Duration = Duration::from_secs(5);
+const SIGNING_POLL_EVERY: Duration = Duration::from_millis(20);
 
-/// Completes `kgents restore` at the first start after it: charges what was spent since the backup,
-/// records a `GAP`, and deletes what was erased or had expired. Call it before the first training, which would read erased feedback.
-pub(crate) async fn record_restore(
+/// Records a `GAP` for each restore or loss of the audit log since the last start. Call it before the
+/// first training, which would read erased feedback.
+pub(crate) async fn record_gaps(
     layers: &Layers,
     state: &State,
     trust_domain: &str,
 ) -> anyhow::Result<()> {
+    record_lost_log(layers, trust_domain).await?;
+    record_restore(layers, state, trust_domain).await?;
+    record_recovered_database(layers, trust_domain).await?;
+    layers.nucleus.advance_anchors().await;
+    Ok(())
+}
+
+fn gap_event(
+    exchange: &Exchange,
+    trust_domain: &str,
+    reason: Reason,
+    description: &str,
+) -> AgentAuditEvent {
+    let mut event = exchange.event(Notice {
+        kind: ActionType::Gap,
+        svid: &nucleus_id(trust_domain),
+        target: gaps::TARGET,
+        operation: description,
+        outcome: DecisionOutcome::Failed,
+        reason: Some(reason),
+    });
+    event.spec.action.method = Method::Recovery;
+    event
+}
+
+/// Records a gap after which the log uses its segment numbers again.
+async fn record_gap(layers: &Layers, event: AgentAuditEvent) -> anyhow::Result<()> {
+    let gap = event.spec.action.operation.as_deref();
+    tracing::warn!(gap, "the audit log has a gap");
+    let retention = layers.governance.retention();
+    retention.begin_archive_folder().await?;
+    let audit = &layers.nucleus.exchange.audit;
+    let position = audit.conclude(event, Effects::default())?;
+    Ok(audit.durable(position).await?)
+}
+
+async fn record_lost_log(layers: &Layers, trust_domain: &str) -> anyhow::Result<()> {
+    let nucleus = &layers.nucleus;
+    let anchor = &nucleus.anchors.shared;
+    let losses = anchor.losses();
+    if losses.is_empty() {
+        return Ok(());
+    }
+    for loss in losses {
+        let event = gap_event(&nucleus.exchange, trust_domain, Reason::LogLost, &loss);
+        record_gap(layers, event).await?;
+    }
+    let retention = layers.governance.retention();
+    retention.delete_untraceable_feedback().await?;
+    // The stored ledger may still cover more records than the log has.
+    nucleus.journal.write_checkpoint().await?;
+    // A report counts only signed records, so it would show no gap until then.
+    let records = nucleus.log.records();
+    let signing = async {
+        while nucleus.log.head().is_none_or(|head| head.size < records) {
+            tokio::time::sleep(SIGNING_POLL_EVERY).await;
+        }
+    };
+    let _ = tokio::time::timeout(SIGNING_WAIT_MAX, signing).await;
+    Ok(block_in_place(|| anchor.clear_losses())?)
+}
+
+/// Records a `GAP` if the database lacks a head that this replica has signed, as after `pg_restore`.
+async fn record_recovered_database(layers: &Layers, trust_domain: &str) -> anyhow::Result<()> {
+    let nucleus = &layers.nucleus;
+    let Some(anchor) = &nucleus.anchors.local else {
+        return Ok(());
+    };
+    let Some(loss) = block_in_place(|| anchor.find_rollback(&nucleus.log))? else {
+        return Ok(());
+    };
+    let reason = Reason::DatabaseLostWrites;
+    let loss = format!("the database went back to an earlier state: {loss}");
+    let event = gap_event(&nucleus.exchange, trust_domain, reason, &loss);
+    record_gap(layers, event).await
+}
+
+/// Completes `kgents restore` at the first start after it: charges what was spent since the backup,
+/// records a `GAP`, and deletes what was erased or had expired.
+async fn record_restore(layers: &Layers, state: &State, trust_domain: &str) -> anyhow::Result<()> {
     let Some(marker) = block_in_place(|| Marker::read(state.documents()))? else {
         return Ok(());
     };
     let gap = marker.description();
-    tracing::warn!(gap, "the data folder was restored");
+    tracing::warn!("the data folder was restored");
     let exchange = &layers.nucleus.exchange;
     let journal = &layers.nucleus.journal;
     let charges_origin = exchange.delegation.settings.charges_origin;
@@ -36,18 +119,9 @@ pub(crate) async fn record_restore(
         journal.catch_up(later, trust_domain, charges_origin);
     }
     let svid = nucleus_id(trust_domain);
-    let mut event = exchange.event(Notice {
-        kind: ActionType::Gap,
-        svid: &svid,
-        target: restores::TARGET,
-        operation: &gap,
-        outcome: DecisionOutcome::Failed,
-        reason: Some(Reason::NucleusRestored),
-    });
-    event.spec.action.method = Method::Recovery;
+    let mut event = gap_event(exchange, trust_domain, Reason::NucleusRestored, &gap);
     event.spec.action.diff = Some(marker.summary).filter(|summary| !summary.is_empty());
-    let position = exchange.audit.conclude(event, Effects::default())?;
-    exchange.audit.durable(position).await?;
+    record_gap(layers, event).await?;
     // No record has that usage, so it must be stored before the marker goes.
     journal.write_checkpoint().await?;
     // Otherwise any caller could take over those conversations.
@@ -83,6 +157,7 @@ pub(crate) async fn record_restore(
             failure.message
         )
     })?;
+    retention.record_pending_erasures().await?;
     layers.sidecars.note_restore();
     Ok(block_in_place(|| Marker::remove(&state.documents()))?)
 }
@@ -95,19 +170,16 @@ pub(crate) fn record_losses(
     trust_domain: &str,
 ) -> impl Future<Output = ()> + use<> {
     let exchange = layers.nucleus.exchange.clone();
-    let svid = nucleus_id(trust_domain);
+    let trust_domain = trust_domain.to_owned();
     async move {
         loop {
             lease.loss_reported().await;
-            let mut event = exchange.event(Notice {
-                kind: ActionType::Gap,
-                svid: &svid,
-                target: "audit:log",
-                operation: "the database lost writes that it had acknowledged; records before this one are missing",
-                outcome: DecisionOutcome::Failed,
-                reason: Some(Reason::DatabaseLostWrites),
-            });
-            event.spec.action.method = Method::Recovery;
+            let event = gap_event(
+                &exchange,
+                &trust_domain,
+                Reason::DatabaseLostWrites,
+                "the database lost writes that it had acknowledged; records before this one are missing",
+            );
             // A failure is logged, and the report then stays for the next round.
             if let Ok(position) = exchange.audit.conclude(event, Effects::default())
                 && exchange.audit.durable(position).await.is_ok()

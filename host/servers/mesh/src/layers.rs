@@ -301,13 +301,21 @@ fn open_federation(
     })
 }
 
-/// Adds repair instructions if the store is damaged.
+/// Adds repair instructions if the store or the audit log is damaged.
 fn with_repair_hint(error: kgents_nucleus::Error) -> anyhow::Error {
     if let kgents_nucleus::Error::Store(damaged) = &error
         && let Some(hint) = damaged.recovery_hint()
     {
         return Failure::new("STATE_DAMAGED", damaged.to_string())
             .hint(hint)
+            .into();
+    }
+    if let kgents_nucleus::Error::Audit(cause)
+    | kgents_nucleus::Error::Journal(kgents_records::journal::Error::Log(cause)) = &error
+        && cause.is_damage()
+    {
+        return Failure::new("AUDIT_DAMAGED", kgents_types::error_chain(&error))
+            .hint(kgents_audit::repair::HINT)
             .into();
     }
     error.into()

@@ -119,7 +119,7 @@ impl Mesh {
             ..
         } = standby;
         let addresses = listeners.addresses()?;
-        backups::record_restore(&layers, &state, &run.trust_domain).await?;
+        backups::record_gaps(&layers, &state, &run.trust_domain).await?;
         block_in_place(|| layers.nucleus.trainer.begin());
 
         let gateway_key = if options.gateway_only {

@@ -183,6 +183,18 @@ impl Nucleus {
         if let Err(error) = self.journal.write_chains().await {
             tracing::warn!(code = error.code(), %error, "failed to store the chains of open tasks");
         }
+        self.advance_anchors().await;
+    }
+
+    /// Stores the audit log's last head, unless another replica has taken over.
+    pub async fn advance_anchors(&self) {
+        if self.journal.successor().is_some() {
+            return;
+        }
+        let anchors = Arc::clone(&self.anchors);
+        let log = self.log.clone();
+        // A panic in the task has already been logged.
+        let _ = tokio::task::spawn_blocking(move || anchors.advance(&log)).await;
     }
 
     /// Returns an interval on the mesh's clock, with a period of at least 100 ms.

@@ -10,6 +10,7 @@
 //!   `utoipa` needs handler attributes, which do not exist here.
 
 pub mod admin;
+mod anchors;
 mod background;
 pub mod builtin_agents;
 pub mod catalog;
@@ -24,6 +25,7 @@ mod state;
 pub mod telemetry;
 mod tool_changes;
 
+pub use anchors::Anchors;
 pub use error::Error;
 pub use settings::{HistorySettings, Settings};
 
@@ -121,6 +123,8 @@ pub struct Nucleus {
     pub history: Option<History>,
     /// The audit log, for its checkpoints.
     pub log: Log,
+    /// Its last head, and the losses that have no event yet.
+    pub anchors: Arc<Anchors>,
     /// The state on disk, for erasure.
     pub store: Arc<kgents_records::store::Store>,
     /// The saved MCP sessions.
@@ -350,6 +354,7 @@ impl Nucleus {
             decisions,
             issuer,
             log: state.log,
+            anchors: state.anchors,
             session_files,
             sessions,
         })

@@ -34,6 +34,7 @@ impl Nucleus {
         if let Err(error) = self.log.close().await {
             tracing::error!(code = error.code(), %error, "failed to close the audit log cleanly");
         }
+        self.advance_anchors().await;
         if let Some(sessions) = &self.sessions {
             sessions.flush().await;
         }

@@ -1,9 +1,10 @@
 //! Opens the mesh's state and the subsystems that are built on it.
 
-use super::{Error, Settings};
+use super::{Anchors, Error, Settings};
 use crate::builtin_agents::{self, BuiltinAgents};
 use crate::catalog::LocalCatalog;
 use kgents_api_keys::ApiKeys;
+use kgents_audit::anchor::Anchor;
 use kgents_audit::subjects::Subjects;
 use kgents_audit::{Keys, Log};
 use kgents_authorization::PolicyStore;
@@ -37,6 +38,7 @@ pub(super) struct State {
     pub(super) catalog: Arc<LocalCatalog>,
     pub(super) tasks: Arc<Tasks>,
     pub(super) log: Log,
+    pub(super) anchors: Arc<Anchors>,
     pub(super) interrupted: Interrupted,
 }
 
@@ -89,7 +91,10 @@ impl State {
             .load_pauses(settings.state.documents())
             .map_err(Error::Pauses)?;
         let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
-        let (log, open_intents) = open_log(&settings.state, &settings.cluster, clock)?;
+        let anchors = Arc::new(Anchors::load(&settings.state)?);
+        let (log, open_intents) =
+            open_log(&settings.state, &settings.cluster, clock, &anchors.shared)?;
+        anchors.compare_ledger(store.ledger()?.position, &log)?;
         let journal = Arc::new(Journal::open(
             log.clone(),
             Arc::clone(&store),
@@ -120,6 +125,7 @@ impl State {
             catalog,
             tasks,
             log,
+            anchors,
             interrupted,
         };
         Ok((settings, state))
@@ -218,11 +224,12 @@ fn open_log(
     state: &kgents_storage_backend::State,
     cluster: &str,
     clock: &Arc<dyn Clock>,
+    anchor: &Anchor,
 ) -> Result<(Log, Vec<kgents_audit::Intent>), kgents_audit::Error> {
     let keys = Keys::load_or_create(state.documents().folder("identity"))?;
     let now = Arc::clone(clock);
     let config = kgents_audit::Config::new(cluster, Arc::new(move || now.now_ms()));
-    let (log, recovery) = Log::open(state.writable_trail()?, config, keys)?;
+    let (log, recovery) = anchor.open_log(state.writable_trail()?, config, keys)?;
     if recovery.repaired_bytes > 0 {
         tracing::warn!(
             bytes = recovery.repaired_bytes,

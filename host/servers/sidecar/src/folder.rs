@@ -3,6 +3,7 @@
 use crate::args::Args;
 use crate::lease_file::LeaseFile;
 use anyhow::{Context as _, bail, ensure};
+use kgents_audit::anchor::Anchor;
 use kgents_audit::{Config, FsDisk, Keys, Log};
 use kgents_peer::join::JoinGrant;
 use kgents_ports::clock::{Clock as _, SystemClock};
@@ -37,6 +38,8 @@ pub struct Folder {
     pub mesh_key: PublicKey,
     /// The number of intents without an outcome that its log had when it was opened.
     pub interrupted: usize,
+    /// Shows a loss of the log.
+    pub anchor: Arc<Anchor>,
     _lock: File,
 }
 
@@ -116,6 +119,7 @@ impl Folder {
             mesh_key: state.mesh_key.parse()?,
             state,
             interrupted: 0,
+            anchor: Arc::new(Anchor::load(path.into())?),
             _lock: lock,
         })
     }
@@ -173,14 +177,21 @@ impl Folder {
         let open = || {
             let keys = Keys::load_or_create(&self.path.join("identity"))?;
             let disk = Arc::new(FsDisk::open(&self.path.join(AUDIT))?);
-            Log::open(
+            self.anchor.open_log(
                 disk,
                 Config::new("sidecar", Arc::new(|| SystemClock.now_ms())),
                 keys,
             )
         };
-        let (log, recovery) =
-            open().with_context(|| format!("cannot open the audit log in `{shown}`"))?;
+        let (log, recovery) = open().map_err(|error| {
+            let fix = if error.is_damage() {
+                format!(" (move `{shown}/{AUDIT}` away to begin a new one, with a GAP)")
+            } else {
+                String::new()
+            };
+            anyhow::Error::new(error)
+                .context(format!("cannot open the audit log in `{shown}`{fix}"))
+        })?;
         self.interrupted = recovery.open_intents.len();
         Ok((id, log))
     }

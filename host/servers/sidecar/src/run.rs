@@ -205,6 +205,7 @@ impl Sidecar {
         let handlers = Arc::new(ArcSwap::from_pointee(wiring.handlers(settings)?));
         let exchange = handlers.load().outbound.exchange.clone();
         exchange.note_interrupted(wiring.outbound.link.who.svid(), folder.interrupted);
+        shipper.record_losses(&exchange).await?;
         // Before the first call, which would use up the space.
         block_in_place(|| drop(loan));
         Ok(Self {
@@ -285,7 +286,7 @@ impl Sidecar {
     /// Its records stay in the data folder until it joins again.
     async fn abort(self) -> anyhow::Result<()> {
         self.accounting.abort();
-        let closed = self.wiring.journal.log.close().await;
+        let closed = self.wiring.journal.shipper.close_log().await;
         closed.context("cannot close the audit log")
     }
 
@@ -302,7 +303,7 @@ impl Sidecar {
         self.accounting.abort();
         let _ = self.accounting.await;
         FailureLog::default().note("store the chains of open tasks", &self.chains.save());
-        let closed = journal.log.close().await;
+        let closed = journal.shipper.close_log().await;
         let mut follower = self.follower;
         let draining = async {
             let attempt = async || {

@@ -10,8 +10,12 @@ use crate::link::{FailureLog, Link, nucleus_unreachable, parse};
 use crate::rounds::Rounds;
 use anyhow::Context as _;
 use foldhash::{HashSet, HashSetExt as _};
-use kgents_audit::{Bookmark, Log, Position, Record};
+use kgents_audit::anchor::Anchor;
+use kgents_audit::{
+    ActionType, Bookmark, DecisionOutcome, Log, Method, Position, Reason, Record, gaps,
+};
 use kgents_disk_space::{Loan, top_up};
+use kgents_exchange::{Exchange, Notice};
 use kgents_peer::messages::{self, Acknowledgement, Batch, Continuity, FAILURES_MAX};
 use kgents_ports::FailureText;
 use kgents_ports::clock::{Clock as _, SystemClock};
@@ -29,6 +33,8 @@ use std::time::{Duration, Instant};
 const SAVED_AT: &str = "shipped-at.json";
 const SHIP_EVERY: Duration = Duration::from_millis(50);
 const SAVE_EVERY: Duration = Duration::from_secs(10);
+/// How often the anchor follows the log, as at the nucleus.
+const ANCHOR_EVERY: Duration = Duration::from_secs(2);
 /// How often an idle sidecar asks for the trail's position, which a restore moves back.
 const CONFIRM_EVERY: Duration = Duration::from_secs(5);
 /// The nucleus forgets a sidecar a day after its last request. The margin is for its drain.
@@ -45,6 +51,7 @@ const DISCARD_RECORDS_MIN: u64 = 128;
 pub struct Shipper {
     link: Arc<Link>,
     log: Log,
+    anchor: Arc<Anchor>,
     data_dir: PathBuf,
     file: PathBuf,
     /// Held while the position is stored and records are discarded.
@@ -76,6 +83,7 @@ impl Shipper {
             first_kept: log.discard_before(0)?.into(),
             link,
             log,
+            anchor: Arc::clone(&folder.anchor),
             data_dir: folder.path.clone(),
             file,
             saving: Mutex::default(),
@@ -130,8 +138,53 @@ impl Shipper {
         Ok(())
     }
 
-    /// Ships for ever.
+    /// Closes the log, and stores its last head.
+    pub async fn close_log(&self) -> Result<(), kgents_audit::Error> {
+        self.log.close().await?;
+        let stored = tokio::task::block_in_place(|| self.anchor.advance(&self.log));
+        let stored = stored.map_err(anyhow::Error::from);
+        FailureLog::default().note("store the audit log's anchor", &stored);
+        Ok(())
+    }
+
+    /// Records each loss of the log as a `RECOVER` event, which the nucleus turns into a `GAP`.
+    pub async fn record_losses(&self, exchange: &Exchange) -> anyhow::Result<()> {
+        for loss in self.anchor.losses() {
+            tracing::warn!(gap = loss, "the audit log has a gap");
+            let mut event = exchange.event(Notice {
+                kind: ActionType::Recover,
+                svid: self.link.who.svid(),
+                target: gaps::TARGET,
+                operation: &loss,
+                outcome: DecisionOutcome::Failed,
+                reason: Some(Reason::LogLost),
+            });
+            event.spec.action.method = Method::Recovery;
+            let position = self.log.append(Record::outcome(event, None))?;
+            self.log.durable(position).await?;
+        }
+        Ok(tokio::task::block_in_place(|| self.anchor.clear_losses())?)
+    }
+
+    /// Ships for ever. The anchor has its own loop, since a shipment can wait for the nucleus.
     pub async fn keep_shipping(&self) {
+        tokio::join!(self.ship_rounds(), self.keep_anchoring());
+    }
+
+    async fn keep_anchoring(&self) {
+        let mut failure_log = FailureLog::default();
+        loop {
+            tokio::time::sleep(ANCHOR_EVERY).await;
+            let anchor = Arc::clone(&self.anchor);
+            let log = self.log.clone();
+            let stored =
+                async { Ok(tokio::task::spawn_blocking(move || anchor.advance(&log)).await??) };
+            let stored: anyhow::Result<()> = stored.await;
+            failure_log.note("store the audit log's anchor", &stored);
+        }
+    }
+
+    async fn ship_rounds(&self) {
         let mut failure_log = FailureLog::default();
         let mut saved = (0, Instant::now());
         let mut confirmed_at: Option<Instant> = None;

@@ -6,6 +6,7 @@ mod crash;
 mod faults;
 mod following;
 mod kill;
+mod losses;
 mod parallel;
 mod readers;
 mod rotation;

@@ -4,6 +4,7 @@
 use super::{Report, Verifier, segment_at, trusted_keys, verify_disk};
 use crate::disk::Disk;
 use crate::error::Error;
+use crate::gaps::Gaps;
 use crate::note::VerifierKey;
 use crate::{chain, retention, threads};
 
@@ -38,16 +39,25 @@ pub(crate) fn verify_intact(
         let mut verifier = Verifier::new(disk);
         let run = start..start.saturating_add(length);
         verifier.check_segments(links, run, keys).ok()?;
-        Some(verifier.report(None))
+        let gaps = std::mem::take(&mut verifier.gaps);
+        Some((verifier.report(None), gaps))
     };
-    let reports: Option<Vec<Report>> = std::thread::scope(|scope| {
+    let reports: Option<Vec<(Report, Gaps)>> = std::thread::scope(|scope| {
         let starts = (start..links.len()).step_by(length);
         let running: Vec<_> = starts.map(|at| scope.spawn(move || verify(at))).collect();
         running.into_iter().map(threads::join).collect()
     });
-    reports?.into_iter().reduce(|earlier, later| Report {
-        events: earlier.events.saturating_add(later.events),
-        restores: [earlier.restores, later.restores].concat(),
-        ..later
+    let mut gaps = Gaps::default();
+    let mut events = 0_u64;
+    let mut last = None;
+    for (report, later_gaps) in reports? {
+        gaps.extend(later_gaps);
+        events = events.saturating_add(report.events);
+        last = Some(report);
+    }
+    Some(Report {
+        events,
+        gaps: gaps.open,
+        ..last?
     })
 }

@@ -4,8 +4,10 @@ mod trail;
 
 use std::path::{Path, PathBuf};
 
-use kgents_audit::restores::Restore;
-use kgents_audit::{Report, Trail, VerifierKey, verify_disk};
+use kgents_audit::anchor::{self, Anchor};
+use kgents_audit::gaps::Gap;
+use kgents_audit::{FirstBad, Reason, Report, Trail, VerifierKey, verify_disk};
+use kgents_storage_api::Documents;
 use kgents_types::error_chain;
 
 use crate::exit::{Exit, Failure};
@@ -32,13 +34,65 @@ pub fn report(trail: impl Into<Trail>, key_file: Option<&Path>) -> Result<Report
     verify_disk(trail.disk(), key.as_ref()).map_err(failure)
 }
 
+/// Like [`report`], and adds the losses that only the mesh's `documents` show. A loss that no start or
+/// repair has seen yet fails the verification.
+///
+/// # Errors
+/// As [`report`].
+pub fn report_of_mesh(
+    trail: &Trail,
+    documents: Documents,
+    key_file: Option<&Path>,
+) -> Result<Report, Failure> {
+    let anchor = Anchor::load(documents).map_err(failure)?;
+    let loss = match anchor.find_loss(trail.disk()) {
+        // Verification names the first damaged record.
+        Err(error) if error.is_damage() => None,
+        found => found.map_err(failure)?,
+    };
+    let mut losses = anchor.losses();
+    let is_gone = !anchor::has_segments(trail.disk()).map_err(failure)?;
+    let mut report = if is_gone && (loss.is_some() || !losses.is_empty()) {
+        Report {
+            ok: true,
+            ..Report::default()
+        }
+    } else {
+        report(trail, key_file)?
+    };
+    if let Some(why) = loss.filter(|_| report.ok) {
+        report.ok = false;
+        report.first_bad = Some(FirstBad {
+            index: report.head.as_ref().map_or(0, |head| head.size),
+            event: None,
+            file: anchor::FILE.to_owned(),
+            offset: 0,
+            why: why.clone(),
+        });
+        losses.push(why);
+    }
+    let unrecorded = |loss| Gap::unrecorded(Reason::LogLost, loss);
+    report.gaps.extend(losses.into_iter().map(unrecorded));
+    Ok(report)
+}
+
 /// Formats a verification report as text.
 pub fn verdict(report: &Report, style: &Style) -> String {
     let mut lines = Vec::new();
     match &report.first_bad {
-        None => lines.push(format!(
+        None if report.gaps.is_empty() => lines.push(format!(
             "{} {} events, none changed",
             style.green("ok"),
+            report.events
+        )),
+        None => lines.push(format!(
+            "{} {} events are unchanged, but others are missing",
+            style.yellow("incomplete"),
+            report.events
+        )),
+        Some(bad) if bad.file == anchor::FILE => lines.push(format!(
+            "{} the trail has only {} events left",
+            style.red("incomplete"),
             report.events
         )),
         Some(bad) => {
@@ -59,7 +113,7 @@ pub fn verdict(report: &Report, style: &Style) -> String {
             lines.push(format!("  {} earlier events verified", report.events));
         }
     }
-    lines.extend(restores(report, style));
+    lines.extend(gaps(report, style));
     if report.unknown > 0 {
         lines.push(format!(
             "{} {} started but have no outcome: interrupted by a crash, or still running",
@@ -83,21 +137,23 @@ pub fn verdict(report: &Report, style: &Style) -> String {
     lines.join("\n")
 }
 
-/// Formats a line for each restore that a log records.
-pub fn restores(report: &Report, style: &Style) -> Vec<String> {
-    let line = |restore: &Restore| {
-        let event = restore
-            .event
-            .as_deref()
-            .unwrap_or("the next start records it");
+/// Formats a line for each gap of a log.
+pub fn gaps(report: &Report, style: &Style) -> Vec<String> {
+    let line = |gap: &Gap| {
+        let event = gap.event.as_deref().unwrap_or("the next start records it");
+        let sidecar = if gap.target == kgents_audit::gaps::TARGET {
+            String::new()
+        } else {
+            format!("{}: ", safe(&gap.target))
+        };
+        let description = safe(&gap.description);
         format!(
-            "{} {} ({})",
+            "{} {sidecar}{description} ({})",
             style.yellow("gap"),
-            safe(&restore.description),
             safe(event)
         )
     };
-    report.restores.iter().map(line).collect()
+    report.gaps.iter().map(line).collect()
 }
 
 /// Reads a C2SP verifier key from a file.
@@ -144,7 +200,7 @@ mod tests {
             unknown: 0,
             head: None,
             first_bad: None,
-            restores: Vec::new(),
+            gaps: Vec::new(),
             unsigned: 0,
             torn_bytes: 0,
         }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use kgents_admin::api::GetReport;
 use kgents_compliance::proof::{Inclusion, verify_report};
-use kgents_compliance::{Cache, Settings, Trails, render};
+use kgents_compliance::{Cache, Settings, Trails, check_anchor, render};
 use kgents_engine::Agents;
 use kgents_types::AdminOperation as O;
 use kgents_types::admin::queries::ReportQuery;
@@ -60,6 +60,12 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
                 .call::<GetReport>("", &query)
                 .await?
         } else {
+            if context.remote.is_none() {
+                kgents_backup::check_not_interrupted(&context.data_dir)
+                    .map_err(super::state::failure)?;
+                let state = kgents_cli_base::state::open(&context.data_dir)?;
+                check_anchor(state.documents(), &*state.trail()).map_err(failure)?;
+            }
             let (sources, _copies) = select(Some(&args.trails), context).await?;
             // The holder of a token must not sign with the local mesh's key.
             let scratch = context.has_token().then(tempfile::tempdir).transpose();

@@ -9,7 +9,7 @@ use kgents_storage_backend::State;
 use super::layout::{self, ENTERING_COPY, ENTERING_MESH, IMPORTED, STAGING};
 use super::leadership::Leadership;
 use crate::error::Error;
-use crate::set_aside::unused_folder;
+use crate::swap::folder_for_damaged_log;
 
 /// Keeps the records before the first damage. Returns the result and the folder in `data_dir` with the
 /// damaged files; `None` if the log is not damaged.
@@ -29,7 +29,7 @@ pub fn repair_log(data_dir: &Path) -> Result<Option<(Repaired, PathBuf)>, Error>
     let _leadership = state.database().map(Leadership::take).transpose()?;
     let documents = state.documents();
     let keys = documents.folder("identity");
-    let aside = unused_folder(data_dir);
+    let aside = folder_for_damaged_log(data_dir);
     let disk = state.writable_trail()?;
     let repaired = repair::repair(&*disk, &keys, &Anchor::load(documents)?, &aside)?;
     Ok(repaired.map(|repaired| (repaired, aside)))

@@ -149,16 +149,6 @@ impl Journal {
         // If the log was replaced, it may be shorter than the checkpoint. Keep the checkpoint's
         // state and continue from the end of the new log.
         let position = checkpoint.position.min(log.records());
-        if position < checkpoint.position {
-            let known = checkpoint.position;
-            let records = log.records();
-            tracing::warn!(
-                known,
-                records,
-                "the audit trail has fewer records than the state store expects; it may have \
-                 been replaced"
-            );
-        }
         let disk_shares = Arc::new(DiskShares::new(
             shares.as_ref().map(|it| it.operator.clone()),
         ));

@@ -92,6 +92,8 @@ impl FileTables {
     /// of the rows would give the damage valid ones.
     pub fn copy_into(&self, folder: &Path) -> Result<(), Error> {
         let path = folder.join(self.path.file_name().unwrap_or_default());
+        // Otherwise damage to the last commit would look like a torn write, which an open undoes.
+        self.commit(&[])?;
         self.copy_bytes(&path)?;
         match file::open(&path, |_| Ok(())) {
             Err(Error::Damaged { .. }) => return self.copy_bytes(&path),

@@ -277,6 +277,7 @@ pub(crate) fn report(handles: &Handles, query: ReportQuery) -> Result<Report, Fa
     };
     settings.period().map_err(failure)?;
     let state = &handles.context.state;
+    kgents_compliance::check_anchor(state.documents(), &*state.trail()).map_err(failure)?;
     let keys = state.documents().folder("identity");
     let cache = Cache {
         data_dir: state.data_dir(),

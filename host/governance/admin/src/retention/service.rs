@@ -140,6 +140,24 @@ impl Retention {
         self.expire(index).await
     }
 
+    /// Continues the archive in a new folder, because the log will use its segment numbers again. This
+    /// also applies to an archive that is configured later.
+    pub async fn begin_archive_folder(&self) -> Result<(), Failure> {
+        super::archive::begin_folder(&self.handles).await
+    }
+
+    /// Deletes the routing feedback whose events are lost, because no erasure could find it.
+    pub async fn delete_untraceable_feedback(&self) -> Result<(), Failure> {
+        let handles = Arc::clone(&self.handles);
+        blocking(move || erasure::restored::delete_untraceable_feedback(&handles)).await
+    }
+
+    /// Records a request for each pending erasure whose event a restore has undone, so that reports
+    /// count it as pending.
+    pub async fn record_pending_erasures(&self) -> Result<(), Failure> {
+        erasure::record_pending(&self.handles).await
+    }
+
     /// Deletes the addresses of erased users. Then seals, archives and expires segments
     /// periodically, or returns if neither retention nor an archive is configured.
     pub async fn run(&self) {

@@ -44,6 +44,8 @@ crate::open_enum! {
         NucleusRestored = "NUCLEUS_RESTORED",
         /// The database went back to an earlier state.
         DatabaseLostWrites = "DATABASE_LOST_WRITES",
+        /// An audit log was removed, replaced, cut short or damaged.
+        LogLost = "LOG_LOST",
         ;
         /// The failure that the caller got.
         Failure(FailureKind) by FailureKind::code,

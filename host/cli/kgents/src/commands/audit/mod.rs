@@ -3,15 +3,16 @@
 
 mod copy;
 pub mod query;
+mod repair;
 mod rotate_key;
 mod witnesses;
 
 use std::path::Path;
 use std::time::Duration;
 
+use kgents_audit::gaps::Gap;
 use kgents_audit::keyring::VERIFIER_FILE;
-use kgents_audit::restores::Restore;
-use kgents_audit::{Report, Trail};
+use kgents_audit::{Reason, Report, Trail};
 use kgents_backup::Marker;
 use kgents_config::run::{self, Found};
 use kgents_federation::operator::Command;
@@ -19,7 +20,9 @@ use serde::Serialize;
 
 use super::Context;
 use kgents_cli_args::{AuditCommand, TailArgs, VerifyArgs};
-use kgents_cli_base::audit::{Entry, Latest, dir, failure, line, report, restores, verdict};
+use kgents_cli_base::audit::{
+    Entry, Latest, dir, failure, gaps, line, report, report_of_mesh, verdict,
+};
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
 
@@ -62,6 +65,7 @@ pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failu
         }
         AuditCommand::Prove { event } => query::prove(&event, context).await,
         AuditCommand::RotateKey => rotate_key::run(context).await,
+        AuditCommand::Repair => repair::run(context),
     }
 }
 
@@ -70,6 +74,11 @@ pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failu
 struct Verified {
     #[serde(flatten)]
     report: Report,
+    /// Whether the trail verifies, and has no gap.
+    complete: bool,
+    /// The gaps that are restores.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    restores: Vec<Gap>,
     #[serde(skip_serializing_if = "Option::is_none")]
     witnesses: Option<Vec<witnesses::Verdict>>,
 }
@@ -86,8 +95,13 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
     } else {
         None
     };
-    let mut report = report(&trail, key_file.as_deref())?;
-    explain_restores(&mut report, &trail, context)?;
+    let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
+    let mut report = report_of_mesh(&trail, documents.clone(), key_file.as_deref())?;
+    let marker = Marker::read(documents).map_err(super::state::failure)?;
+    let restore =
+        marker.map(|marker| Gap::unrecorded(Reason::NucleusRestored, marker.description()));
+    report.gaps.extend(restore);
+    explain_unknown_key(&mut report, &trail)?;
     let compare = |all: Vec<_>| {
         all.into_iter()
             .map(|one| witnesses::compare(&trail, one))
@@ -99,7 +113,13 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         .transpose()
         .map_err(failure)?;
     report.ok &= witnesses.as_deref().is_none_or(witnesses::is_confirmed);
-    let shown = Verified { report, witnesses };
+    let restores = report.gaps.iter().filter(|gap| gap.is_restore());
+    let shown = Verified {
+        complete: report.ok && report.gaps.is_empty(),
+        restores: restores.cloned().collect(),
+        report,
+        witnesses,
+    };
     context.output.show(&shown, |style| match &shown.witnesses {
         Some(all) if shown.report.ok => format!(
             "{}
@@ -110,7 +130,7 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         Some(all) => {
             let lines = [
                 vec![witnesses::text(all, style)],
-                restores(&shown.report, style),
+                gaps(&shown.report, style),
             ];
             lines.concat().join("\n")
         }
@@ -123,34 +143,27 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
     })
 }
 
-/// Adds the restores that verification could not see, and says if one may explain an unknown key.
-fn explain_restores(
-    verified: &mut Report,
-    trail: &Trail,
-    context: &Context,
-) -> Result<(), Failure> {
-    let mut unknown_key = verified
-        .first_bad
-        .as_mut()
-        .filter(|bad| bad.file == VERIFIER_FILE);
-    if unknown_key.is_some() {
-        let with_own_key = report(trail, None)?;
-        unknown_key = unknown_key.filter(|_| with_own_key.ok);
-        verified.restores = with_own_key.restores;
-    }
-    let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
-    let marker = Marker::read(documents).map_err(super::state::failure)?;
-    verified.restores.extend(marker.map(|marker| Restore {
-        event: None,
-        description: marker.description(),
-    }));
-    if let Some(bad) = unknown_key.filter(|_| !verified.restores.is_empty()) {
+/// Says if a restore may explain an unknown key.
+fn explain_unknown_key(verified: &mut Report, trail: &Trail) -> Result<(), Failure> {
+    let unknown_key = verified.first_bad.as_mut();
+    let Some(bad) = unknown_key.filter(|bad| bad.file == VERIFIER_FILE) else {
+        return Ok(());
+    };
+    let with_own_key = report(trail, None)?;
+    if verified
+        .gaps
+        .iter()
+        .chain(&with_own_key.gaps)
+        .any(Gap::is_restore)
+        && with_own_key.ok
+    {
         bad.why.push_str(
             ". The log is intact under its own key, and says that it was restored. A restore can \
              lose a later key. A forger can claim one too, so ask the operator, and verify with a \
              key from before the backup",
         );
     }
+    verified.gaps.splice(..0, with_own_key.gaps);
     Ok(())
 }
 

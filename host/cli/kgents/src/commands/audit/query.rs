@@ -104,7 +104,9 @@ pub fn failure(error: Error) -> Failure {
         Error::Usage(_) => with_exit(Exit::Usage),
         Error::Damaged { .. } => with_exit(Exit::Failed)
             .hint("no figure can be proven; run `kgents audit verify`, and use a backup"),
-        Error::Unproven(_) | Error::Decider(_) | Error::Write(_) => with_exit(Exit::Failed),
+        Error::Lost(_) | Error::Unproven(_) | Error::Decider(_) | Error::Write(_) => {
+            with_exit(Exit::Failed)
+        }
     }
 }
 

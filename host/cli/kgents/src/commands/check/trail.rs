@@ -1,5 +1,6 @@
 //! Checks the audit trail, in the data folder or in its database.
 
+use kgents_audit::{Report, anchor, repair};
 use kgents_cli_base::audit;
 use kgents_storage_backend::State;
 
@@ -13,45 +14,47 @@ pub fn verify(state: &State) -> Finding {
         Some(_) => trail.list().is_ok_and(|names| names.is_empty()),
         None => !dir.exists(),
     };
-    if is_absent {
-        return Finding::ok("audit trail", "will be created by the first `kgents up`");
+    match audit::report_of_mesh(&trail.into(), state.documents(), None) {
+        Err(_) if is_absent => {
+            Finding::ok("audit trail", "will be created by the first `kgents up`")
+        }
+        Err(failure) => Finding::fail("audit trail", failure.message, "see `kgents audit verify`"),
+        Ok(report) => finding(report),
     }
-    match audit::report(trail, None) {
-        Ok(report) if report.ok && report.unknown == 0 => Finding::ok(
+}
+
+fn finding(report: Report) -> Finding {
+    let events = report.events;
+    match report.first_bad {
+        Some(bad) if bad.file == anchor::FILE => Finding::fail(
             "audit trail",
-            format!("{} events, none changed", report.events),
+            bad.why,
+            "put the trail back, or restart the mesh, which records a GAP",
         ),
-        Ok(report) if report.ok => Finding::ok(
+        Some(bad) => Finding::fail(
             "audit trail",
             format!(
-                "{} events, none changed; {} were interrupted by a crash or are still running",
-                report.events, report.unknown
+                "record {} ({}): {}",
+                bad.index,
+                bad.event.unwrap_or_default(),
+                bad.why
             ),
+            repair::HINT,
         ),
-        Ok(report) => Finding::fail(
+        None if !report.gaps.is_empty() => Finding::warn(
             "audit trail",
-            report.first_bad.map_or_else(
-                || "verification failed".to_owned(),
-                |bad| {
-                    format!(
-                        "record {} ({}): {}",
-                        bad.index,
-                        bad.event.unwrap_or_default(),
-                        bad.why
-                    )
-                },
-            ),
-            match state.database() {
-                Some(_) => "see `kgents audit verify`; if the mesh does not start, restore the \
-                            database from a backup"
-                    .to_owned(),
-                None => format!(
-                    "see `kgents audit verify`; if the mesh does not start, begin a new trail \
-                     with: mv {0} {0}.damaged (keep the old one for investigation)",
-                    dir.display()
-                ),
-            },
+            format!("{events} events are unchanged, but others are missing"),
+            "`kgents audit verify` lists the gaps",
         ),
-        Err(failure) => Finding::fail("audit trail", failure.message, "see `kgents audit verify`"),
+        None if report.unknown == 0 => {
+            Finding::ok("audit trail", format!("{events} events, none changed"))
+        }
+        None => Finding::ok(
+            "audit trail",
+            format!(
+                "{events} events, none changed; {} were interrupted by a crash or are still running",
+                report.unknown
+            ),
+        ),
     }
 }

@@ -177,9 +177,9 @@ impl Bucket {
         })
     }
 
-    /// Creates an object. Never overwrites one, since it may belong to another trail. Succeeds if
-    /// an identical object exists.
-    pub async fn create(&self, path: &Path, bytes: Vec<u8>) -> Result<(), Failure> {
+    /// Creates an object. Never overwrites one, since it may belong to another trail. Returns false if
+    /// an object with other bytes exists.
+    pub async fn create(&self, path: &Path, bytes: Vec<u8>) -> Result<bool, Failure> {
         let payload = PutPayload::from(bytes);
         // The read comes first because some stores ignore `If-None-Match`.
         let mut found = self.store.get(path).await;
@@ -201,7 +201,7 @@ impl Bucket {
                 .await
             {
                 Err(Error::AlreadyExists { .. }) => found = self.store.get(path).await,
-                result => return result.map(drop).map_err(unavailable),
+                result => return result.map(|_| true).map_err(unavailable),
             }
         }
         let stored = found
@@ -209,12 +209,7 @@ impl Bucket {
             .bytes()
             .await
             .map_err(unavailable)?;
-        if stored.iter().eq(payload.iter().flatten()) {
-            return Ok(());
-        }
-        Err(unavailable(format!(
-            "the archive has another `{path}`; give this trail its own prefix"
-        )))
+        Ok(stored.iter().eq(payload.iter().flatten()))
     }
 }
 

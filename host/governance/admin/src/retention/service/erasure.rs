@@ -27,6 +27,9 @@ use crate::retention::Handles;
 use callers::Callers;
 use destroy::destroy;
 
+/// The folder of the open requests. Each document has the name of its request's event.
+const PENDING: &str = "erasures";
+
 /// A request to erase a data subject.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -121,7 +124,7 @@ pub(crate) async fn erase(
             erase_here(handles, principal, &subject, &request).await?,
         ));
     }
-    let open = handles.context.state.documents().folder("erasures");
+    let open = handles.context.state.documents().folder(PENDING);
     let document = Subjects::file_name(&subject);
     let pending = open.read(&document).map_err(unavailable)?;
     // A restore empties the document if it undoes the request's event.
@@ -174,6 +177,24 @@ pub(crate) async fn erase(
         matched,
         clusters,
     })
+}
+
+pub(super) async fn record_pending(handles: &Handles) -> Result<(), Failure> {
+    let open = handles.context.state.documents().folder(PENDING);
+    let requests = open.read_all().map_err(unavailable)?;
+    for (document, _) in requests.iter().filter(|(_, request)| request.is_empty()) {
+        let event = AdminEvent {
+            method: Method::Compliance,
+            kind: ActionType::ErasureRequest,
+            actor: None,
+            target: "subject",
+            operation: "requested",
+        };
+        let request = handles.context.record(event).await?;
+        open.write(document, request.as_bytes())
+            .map_err(unavailable)?;
+    }
+    Ok(())
 }
 
 fn event<'a>(kind: ActionType, principal: &'a Principal, operation: &'a str) -> AdminEvent<'a> {
