@@ -269,7 +269,8 @@ spinkube:
   registry: ""
   # A Secret of type kubernetes.io/dockerconfigjson, for `spinkube.registry` and `spinkube.suite`.
   registrySecret: ""
-  # A Secret with the registry's CA under the key `ca-certificates.crt`.
+  # A Secret whose key `ca-certificates.crt` has the CAs of the registry and of
+  # `mesh.tls.certificate`.
   caCertSecret: ""
   # The number of the gateway's pods.
   gatewayReplicas: 2

@@ -16,8 +16,9 @@ use kgents_tests::process::run;
 use kgents_tests::root;
 use serde_json::{Value, json};
 
+const CERTIFICATE: &str = "mesh.tls.certificate=tls.crt,mesh.tls.key=tls.key";
 const DATABASE: &str = "nucleus.replicas=3,state.existingSecret=db";
-const INGRESS: &str = "ingress.enabled=true,ingress.host=mesh.example";
+const INGRESS: &str = "ingress.enabled=true,ingress.host=mesh.example,ingress.tlsSecret=cert";
 const NGINX: &str = "nginx.ingress.kubernetes.io";
 
 struct Helm(PathBuf);
@@ -123,6 +124,24 @@ fn replicas_on_a_database_have_no_volume_and_roll_one_at_a_time() {
         json!({ "podSelector": {} })
     );
     assert_eq!(policy["policyTypes"], json!(["Ingress"]));
+}
+
+#[test]
+fn with_a_certificate_cards_and_the_gateway_use_https() {
+    let Some(helm) = Helm::find() else { return };
+    let render = |values: &str| helm.template(&["--set", &format!("{CERTIFICATE},{values}")]);
+    let url = r#""https://kgents.default.svc.cluster.local:8420""#;
+    let direct = render("spinkube.serve=false").unwrap();
+    assert!(direct.contains(&format!(r#""public_url": {url}"#)));
+    let refusal = render("spinkube.serve=true").unwrap_err();
+    assert!(refusal.contains("spinkube.caCertSecret"), "{refusal}");
+    let served = render(&format!(
+        "{INGRESS},spinkube.serve=true,spinkube.caCertSecret=ca"
+    ))
+    .unwrap();
+    assert!(served.contains(&format!(r#""value": {url}"#)));
+    // The Ingress then leads to the gateway, which has no TLS.
+    assert!(!served.contains("backend-protocol"));
 }
 
 #[test]
@@ -257,7 +276,8 @@ fn there_is_no_ingress_by_default_or_with_values_that_lack_its_key() {
         );
     }
     let absent = "ingress.className=null,ingress.tlsSecret=null,ingress.annotations=null";
-    let ingress = spec(&helm.with_ingress(absent).unwrap(), "Ingress");
+    let values = format!("{absent},mesh.public_url=https://mesh.example");
+    let ingress = spec(&helm.with_ingress(&values).unwrap(), "Ingress");
     assert_eq!(ingress["rules"][0]["host"], "mesh.example");
     assert!(ingress["tls"].is_null() && ingress["ingressClassName"].is_null());
 }
@@ -309,6 +329,7 @@ fn annotations_admit_streams_and_large_prompts_unless_values_override_them() {
         ),
         ("", "backend-protocol", Value::Null),
         ("mesh.tls.required=true", "backend-protocol", json!("HTTPS")),
+        (CERTIFICATE, "backend-protocol", json!("HTTPS")),
     ] {
         assert_eq!(annotation(values, name), expected, "{name} with {values}");
     }
@@ -332,7 +353,10 @@ fn the_public_url_is_that_of_the_ingress() {
     let Some(helm) = Helm::find() else { return };
     for (values, url) in [
         ("ingress.tlsSecret=cert", "https://mesh.example"),
-        ("", "http://mesh.example"),
+        (
+            "ingress.tlsSecret=,mesh.public_url=http://mesh.example",
+            "http://mesh.example",
+        ),
         (
             "mesh.public_url=https://mesh.example:8443/",
             "https://mesh.example:8443/",
@@ -352,6 +376,7 @@ fn an_ingress_that_could_not_work_is_refused() {
     let Some(helm) = Helm::find() else { return };
     for (values, advice) in [
         ("ingress.host=", "set ingress.host"),
+        ("ingress.tlsSecret=", "set ingress.tlsSecret"),
         ("ingress.host=https://mesh.example", "host"),
         ("ingress.host=*.example", "host"),
         (

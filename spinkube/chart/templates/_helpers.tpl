@@ -124,6 +124,9 @@ place of all these SpinApps. A component there runs in the nucleus, in place of 
 {{- if (.Values.ingress).enabled -}}
 {{- $host := required "set ingress.host to the DNS name that callers use, such as mesh.example.com" .Values.ingress.host -}}
 {{- $own := printf "%s://%s" (.Values.ingress.tlsSecret | empty | ternary "http" "https") $host -}}
+{{- if not (or $url .Values.ingress.tlsSecret) -}}
+{{- fail (printf "the Ingress would take callers' tokens in plain HTTP; set ingress.tlsSecret, or set mesh.public_url to https://%s if a load balancer ends TLS, or to http://%s for a test" $host $host) -}}
+{{- end -}}
 {{- $url = $url | default $own -}}
 {{- /* Without a Secret, a load balancer may end TLS. */ -}}
 {{- $origin := regexReplaceAll "(:[0-9]+)?/?$" (lower $url) "" -}}
@@ -134,15 +137,25 @@ place of all these SpinApps. A component there runs in the nucleus, in place of 
 {{ $url }}
 {{- end }}
 
+{{/* Not empty if the nucleus refuses plain HTTP from other pods. */}}
+{{- define "kgents.requiresTls" -}}
+{{ if or (.Values.mesh.tls).required (.Values.mesh.tls).certificate }}true{{ end }}
+{{- end }}
+
+{{/* The URL at which pods call the nucleus. */}}
+{{- define "kgents.serviceUrl" -}}
+http{{ if include "kgents.requiresTls" . }}s{{ end }}://kgents.{{ include "kgents.domain" . }}:8420
+{{- end }}
+
 {{- define "kgents.meshFile" -}}
 {{- $host := include "kgents.host" . -}}
 {{- $fixed := dict "listen" (print $host ":8420") "admin" (print $host ":8421") "kubernetes" (dict "namespace" .Release.Namespace "domain" .Values.clusterDomain "proposals" .Values.proposals.namespaces) -}}
 {{- $_ := merge $fixed.kubernetes (pick .Values.budget "share" "shares") -}}
-{{- $defaults := dict "public_url" (printf "http://kgents.%s:8420" (include "kgents.domain" .)) -}}
+{{- $defaults := dict "public_url" (include "kgents.serviceUrl" .) -}}
 {{- if .Values.spinkube.serve -}}
 {{- $_ := set $defaults "public_url" (printf "http://kgents-gateway.%s" (include "kgents.domain" .)) -}}
-{{- if dig "tls" "required" false .Values.mesh -}}
-{{- fail "the gateway calls the nucleus in plain HTTP; unset spinkube.serve or mesh.tls.required" -}}
+{{- if and (include "kgents.requiresTls" .) (not (and .Values.mesh.tls.certificate .Values.spinkube.caCertSecret)) -}}
+{{- fail (printf "the gateway cannot verify the nucleus; set mesh.tls.certificate to one for kgents.%s and add its CA to spinkube.caCertSecret, or unset spinkube.serve or mesh.tls" (include "kgents.domain" .)) -}}
 {{- end -}}
 {{- end -}}
 {{- with include "kgents.publicUrl" . -}}

@@ -3,7 +3,7 @@
 {{- /* A model call may be eight times `limits.body`, up to 64 MiB. No agent's timeout exceeds an hour. */}}
 {{- $body := dig "limits" "body" 4194304 .Values.mesh | int64 | mul 8 | min 67108864 }}
 {{- $nginx := dict "proxy-buffering" "off" "proxy-read-timeout" 3600 "proxy-send-timeout" 3600 "proxy-body-size" $body }}
-{{- if dig "tls" "required" false .Values.mesh }}
+{{- if and (include "kgents.requiresTls" .) (not .Values.spinkube.serve) }}
 {{- $_ := set $nginx "backend-protocol" "HTTPS" }}
 {{- end }}
 {{- $annotations := dict }}

@@ -89,7 +89,7 @@ gateway:
     components: [gateway]
     replicas: {{ $values.gatewayReplicas }}
     variables:
-      - { name: nucleus_url, value: "http://kgents.{{ include "kgents.domain" . }}:8420" }
+      - { name: nucleus_url, value: "{{ include "kgents.serviceUrl" . }}" }
       - name: gateway_token
         valueFrom: { secretKeyRef: { name: kgents-gateway-token, key: token } }
       {{- with dig "limits" "body" 0 .Values.mesh }}

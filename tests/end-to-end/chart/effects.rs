@@ -9,7 +9,8 @@ const WARNING: &str = "# WARNING: ";
 /// Between them, these turn each feature on and off.
 const INSTALLATIONS: [&str; 3] = [
     "",
-    "ingress.enabled=true,ingress.host=mesh.example,ingress.from[0].ipBlock.cidr=10.1.0.0/16,\
+    "ingress.enabled=true,ingress.host=mesh.example,ingress.tlsSecret=cert,\
+     ingress.from[0].ipBlock.cidr=10.1.0.0/16,\
      networkPolicy.callers[0].ipBlock.cidr=10.0.0.0/8,federation.enabled=true,federation.advertise=a:1,\
      monitoring.dashboard=true,budget.perUser.tokens=1,budget.shares.team.tokens=1,\
      spinkube.enabled=true,spinkube.executor=containerd-shim-spin",
