@@ -347,8 +347,8 @@ groups:
           summary: "The nucleus cannot be scraped{{ with $labels.instance }}: {{ . }}{{ end }}"
           description: >-
             Prometheus cannot scrape a replica of the mesh's server process, or has no target in the job `kgents`.
-            While another replica answers, the alert waits three more minutes, because a leader that has handed over
-            finishes its calls without an admin port. A drain of five minutes or more still fires the alert.
+            While another replica answers, the alert waits three more minutes. A replica that drains beside another
+            still serves its metrics.
           action: >-
             Check that the replica is running, and read its log. In Kubernetes, also check that the Helm value
             `networkPolicy.monitoring` admits Prometheus.

@@ -52,6 +52,11 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
+  # The CAs with which the controller verifies the nucleus.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kgents-sidecar]
+    verbs: [list, watch]
   {{- if include "kgents.hasSpinKube" . }}
   - apiGroups: [""]
     resources: [configmaps]

@@ -61,7 +61,7 @@ volumeMounts:
 {{- $probes := dict "startupProbe" "startup" "readinessProbe" "readiness" "livenessProbe" "liveness" }}
 {{- $volumes := list $data (dict "name" "kgents-token" "projected" (dict "sources" (list $token))) }}
 ---
-# What `kgents inject` adds to pods. The nucleus adds the key `meshKey`.
+# What `kgents inject` adds to pods. The nucleus adds `meshKey`, and `adminTrust` for the controller.
 apiVersion: v1
 kind: ConfigMap
 metadata:

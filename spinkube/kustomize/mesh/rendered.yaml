@@ -164,7 +164,7 @@ data:
     spec: { account: mesh, tokens: 1000000, window: day }
 ---
 # Source: kgents/templates/sidecar.yaml
-# What `kgents inject` adds to pods. The nucleus adds the key `meshKey`.
+# What `kgents inject` adds to pods. The nucleus adds `meshKey`, and `adminTrust` for the controller.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -337,6 +337,11 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
+  # The CAs with which the controller verifies the nucleus.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kgents-sidecar]
+    verbs: [list, watch]
 ---
 # Source: kgents/templates/rbac.yaml
 # Publishes the mesh key for sidecars.

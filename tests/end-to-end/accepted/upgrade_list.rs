@@ -199,6 +199,17 @@ providers:
 }
 
 #[test]
+fn a_certificate_is_listed_unless_tls_was_already_required() {
+    let title = "A listener with a certificate refuses plain HTTP from other machines";
+    for is_required in [false, true] {
+        let tls = format!("certificate: tls.crt, key: tls.key, required: {is_required}");
+        let mesh = earlier_folder(&format!("tls: {{ {tls} }}\n"), &[]);
+        crate::database::readiness::write_certificate(&mesh);
+        assert_eq!(listed(&mesh).contains_key(title), !is_required);
+    }
+}
+
+#[test]
 fn the_list_ends_once_this_release_has_run_that_folder() {
     let sales = budget("sales", "tokens: 1000");
     let files = [("budgets/sales.yaml", sales.as_str())];

@@ -11,12 +11,13 @@ mod log_level;
 mod outages;
 mod owners;
 mod protection;
-mod readiness;
+pub mod readiness;
 mod roles;
 mod rolling;
 pub mod standbys;
 mod stopped_check;
 mod storage;
+mod tls;
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 

@@ -31,7 +31,7 @@ pub struct Cluster {
     pub operator: Client,
     pub objects: Objects,
     key: EncodingKey,
-    _api_server: Scripted,
+    pub api_server: Scripted,
 }
 
 /// Identifies a resource.
@@ -124,7 +124,7 @@ impl Cluster {
             mesh,
             objects,
             key,
-            _api_server: api_server,
+            api_server,
         }
     }
 
@@ -222,6 +222,12 @@ fn serve_object(objects: &mut BTreeMap<String, Value>, request: &Received, reply
     match (&*request.method, objects.get(path)) {
         ("GET", None) if path.ends_with("/proposals") => {
             reply.json(&json!({ "metadata": {}, "items": [] }));
+        }
+        // The nucleus then writes its keys without reading them.
+        ("GET", None) if path.ends_with("/configmaps") => {
+            reply.head(403, &[("content-type", "application/json")]);
+            let status = json!({ "status": "Failure", "reason": "Forbidden", "code": 403 });
+            reply.write(&status.to_string());
         }
         ("GET", Some(object)) => reply.json(object),
         ("DELETE", Some(object)) => {

@@ -6,6 +6,7 @@
 
 mod callers_rules;
 pub mod cluster;
+mod controller_tls;
 mod guards;
 mod invalid_policies;
 mod limits;

@@ -18,13 +18,20 @@ const ALLOWANCE_TOKENS: u64 = 25_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Tls {
-    /// A PEM file with the certificate chain to present, reloaded when it changes. By default the
-    /// mesh presents a certificate from its own CA.
+    /// A PEM file with the certificate chain to present, reloaded when it changes. With one, other
+    /// machines must use TLS. By default the mesh presents a certificate from its own CA.
     pub certificate: Option<String>,
     /// A PEM file with the certificate's private key.
     pub key: Option<String>,
-    /// If true, requests from other machines must use TLS. Health probes are exempt.
+    /// If true, other machines must use TLS even without `certificate`. Health probes are exempt.
     pub required: bool,
+}
+
+impl Tls {
+    /// Whether the listener refuses plain HTTP from other machines.
+    pub const fn is_required(&self) -> bool {
+        self.required || self.certificate.is_some()
+    }
 }
 
 /// The identities of sidecars, and how long they work without the nucleus.

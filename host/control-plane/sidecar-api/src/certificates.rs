@@ -219,9 +219,9 @@ impl Tls for Certificates {
     }
 
     fn admit(&self, from: SocketAddr, handshake: Handshake<'_>) -> Option<Connection> {
-        let is_local = from.ip().to_canonical().is_loopback();
+        let rule = self.settings.plaintext;
         match handshake {
-            Handshake::Plaintext if self.settings.requires_tls && !is_local => {
+            Handshake::Plaintext if rule.requires_tls && !rule.is_local(from.ip()) => {
                 Some(Connection::Restricted)
             }
             Handshake::Plaintext => Some(Connection::Plaintext),

@@ -1,5 +1,6 @@
 //! The settings of TLS and sidecars.
 
+use kgents_listener::plaintext;
 use kgents_peer::items;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,8 +14,8 @@ pub struct Settings {
     pub hosts: Vec<String>,
     /// The listener's certificate and key files, if it has any.
     pub certificate: Option<(PathBuf, PathBuf)>,
-    /// Whether plaintext from other machines is refused.
-    pub requires_tls: bool,
+    /// Who may use plain HTTP.
+    pub plaintext: plaintext::Rule,
     /// Files with further CAs of the trust domain.
     pub trust: Vec<PathBuf>,
     /// A Workload API with further CAs of the trust domain.

@@ -11,6 +11,7 @@ mod farewell;
 pub mod forward;
 mod heartbeat;
 pub mod http_handler;
+pub mod plaintext;
 pub mod serve;
 pub mod shutdown;
 pub mod tls;

@@ -53,18 +53,34 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
+    serve_with_tls(listener, None, stop, answer).await;
+}
+
+/// Like [`serve`], but also accepts TLS on the same port.
+pub async fn serve_with_tls<A, F, B>(
+    listener: TcpListener,
+    tls: Option<Arc<dyn Tls>>,
+    stop: watch::Receiver<bool>,
+    answer: A,
+) where
+    A: Fn(Request<Incoming>, SocketAddr) -> F + Clone + Send + 'static,
+    F: Future<Output = Response<B>> + Send + 'static,
+    B: Body + Send + 'static,
+    B::Data: Send,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
     let mut stopping = stop.clone();
     let deadline = async {
         let _ = stopping.wait_for(|stop| *stop).await;
         tokio::time::sleep(GRACE + FAREWELL).await;
     };
     tokio::select! {
-        () = accept_connections(listener, None, stop.into(), answer) => {}
+        () = accept_connections(listener, tls, stop.into(), answer) => {}
         () = deadline => tracing::warn!("some calls did not finish within the grace period and were aborted"),
     }
 }
 
-/// Like [`serve`], but also accepts TLS on the same port, and drains without a time limit.
+/// Like [`serve_with_tls`], but drains without a time limit.
 pub async fn accept_connections<A, F, B>(
     listener: TcpListener,
     tls: Option<Arc<dyn Tls>>,

@@ -64,6 +64,12 @@ pub enum Connection {
         /// Fails once the certificate is revoked.
         revocation: RevocationCheck,
     },
+    /// Mutual TLS with another replica of this nucleus. The requests that it forwards came to it in
+    /// plain HTTP, and get no rights from this connection.
+    Replica {
+        /// Whether callers on other machines must use TLS.
+        requires_tls: bool,
+    },
     /// Mutual TLS with the nucleus of another cluster.
     Cluster {
         /// That cluster's id.

@@ -14,7 +14,7 @@ const RECORD_BYTES_USUAL: usize = 1024;
 pub const FAILURES_MAX: usize = 128;
 
 /// A nonce, answered by a signed [`Trust`]. The only request in plaintext.
-pub const TRUST: &str = kgents_listener::http_handler::peers::TRUST_PATH;
+pub const TRUST: &str = kgents_listener::plaintext::TRUST_PATH;
 /// An [`SvidRequest`], answered by a [`Chain`]. It needs no client certificate.
 pub const SVID: &str = "/v1/sidecar/svid";
 /// A [`Status`], long-polled and answered by a signed `kgents_replication::Update`.

@@ -3,6 +3,7 @@
 //! A new CA joins the bundle before it signs, so that all peers trust it by then. The old one
 //! stays in the bundle until the last SVID that it signed has expired.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use kgents_storage_api::Documents;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 
+use crate::credentials::Credentials;
 use crate::documents;
 use crate::error::Error;
 use crate::verify::GRANTED;
@@ -28,6 +30,8 @@ const LIFETIME_MS: u64 = 365 * DAY_MS;
 const RENEW_BEFORE_MS: u64 = 30 * DAY_MS;
 /// Certificates are backdated by this much, for peers whose clock is behind.
 const CLOCK_SKEW_MS: u64 = 60_000;
+/// The end of the year 9999, which stands for no expiry. Source: RFC 5280, section 4.1.2.5.
+const NO_EXPIRY_MS: u64 = 253_402_300_799_000;
 
 /// The CAs of one trust domain, oldest first; at least one.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -224,13 +228,42 @@ impl Authorities {
         subject: Subject<'_>,
         (granted_ms, now_ms): (u64, u64),
     ) -> Result<Vec<u8>, Error> {
+        let expires_ms = now_ms.saturating_add(millis(subject.ttl));
+        let params = params(subject.id, subject.hosts, backdated(now_ms, expires_ms))?;
+        self.sign(request, params, (granted_ms, now_ms))
+    }
+
+    /// Makes the credentials of a replica of the nucleus, which trust only these CAs. `svid_ttl`
+    /// is as in [`Self::bundle`].
+    ///
+    /// The certificate is valid for as long as its CA is trusted, so replicas need no common clock.
+    /// A shorter life would protect nothing, since each replica has the CA's key.
+    ///
+    /// # Errors
+    /// When the system has no randomness, or all CAs have expired.
+    pub fn replica_credentials(
+        &self,
+        svid_ttl: Duration,
+        now_ms: u64,
+    ) -> Result<Credentials, Error> {
+        let KeyRequest { key, request } = KeyRequest::generate()?;
+        let id = format!("{}/replica", trust_domain_id(&self.trust_domain));
+        let params = params(&id, &[], 0..NO_EXPIRY_MS)?;
+        let svid = self.sign(&request, params, (now_ms, now_ms))?;
+        Credentials::new(vec![svid], key, self.certificates(svid_ttl, now_ms))
+    }
+
+    fn sign(
+        &self,
+        request: &[u8],
+        mut params: CertificateParams,
+        (granted_ms, now_ms): (u64, u64),
+    ) -> Result<Vec<u8>, Error> {
         let authority = self.authorities.get(self.signing(now_ms));
         let authority = authority.ok_or_else(|| Error::Svid("there is no CA".to_owned()))?;
         let key = KeyPair::try_from(authority.key.as_slice())?;
         let issuer = Issuer::from_ca_cert_der(&authority.certificate.as_slice().into(), key)?;
         let public_key = CertificateSigningRequestParams::from_der(&request.into())?.public_key;
-        let expires_ms = now_ms.saturating_add(millis(subject.ttl));
-        let mut params = params(subject.id, subject.hosts, now_ms, expires_ms)?;
         params.distinguished_name.push(DnType::CommonName, "kgents");
         params.distinguished_name.push(
             DnType::OrganizationalUnitName,
@@ -256,7 +289,8 @@ impl Authority {
     fn generate(trust_domain: &str, signs_from_ms: u64, now_ms: u64) -> Result<Self, Error> {
         let key = generate_key()?;
         let expires_ms = signs_from_ms.saturating_add(LIFETIME_MS);
-        let mut params = params(&trust_domain_id(trust_domain), &[], now_ms, expires_ms)?;
+        let validity_ms = backdated(now_ms, expires_ms);
+        let mut params = params(&trust_domain_id(trust_domain), &[], validity_ms)?;
         // Verifiers find an issuer by its name, so each CA has its own.
         let name = format!(
             "kgents CA {:.8}",
@@ -274,12 +308,11 @@ impl Authority {
     }
 }
 
-fn params(
-    id: &str,
-    hosts: &[String],
-    now_ms: u64,
-    expires_ms: u64,
-) -> Result<CertificateParams, Error> {
+const fn backdated(now_ms: u64, expires_ms: u64) -> Range<u64> {
+    now_ms.saturating_sub(CLOCK_SKEW_MS)..expires_ms
+}
+
+fn params(id: &str, hosts: &[String], validity_ms: Range<u64>) -> Result<CertificateParams, Error> {
     let time = |ms: u64| {
         let time = OffsetDateTime::from_unix_timestamp((ms / 1000).cast_signed());
         time.map_err(|_| rcgen::Error::Time)
@@ -287,8 +320,8 @@ fn params(
     let mut params = CertificateParams::new(hosts)?;
     params.subject_alt_names.push(SanType::URI(id.try_into()?));
     params.distinguished_name = DistinguishedName::new();
-    params.not_before = time(now_ms.saturating_sub(CLOCK_SKEW_MS))?;
-    params.not_after = time(expires_ms)?;
+    params.not_before = time(validity_ms.start)?;
+    params.not_after = time(validity_ms.end)?;
     Ok(params)
 }
 
@@ -350,6 +383,57 @@ mod tests {
         assert_eq!(authorities.bundle(TTL, START_MS)[0], first);
         assert!(!authorities.is_due(START_MS));
         assert!(authorities.is_due(START_MS + 336 * DAY_MS));
+    }
+
+    /// Whether each of two replicas accepts the other in a handshake, which checks the system's clock.
+    fn can_connect(client: &Credentials, server: &Credentials) -> bool {
+        let config = client.client(&client.certificate.id).unwrap();
+        let name = "replica".try_into().unwrap();
+        let client = rustls::ClientConnection::new(config.into(), name).unwrap();
+        let server = rustls::ServerConnection::new(server.server()).unwrap();
+        let [mut from, mut to] = [rustls::Connection::from(client), server.into()];
+        while from.is_handshaking() || to.is_handshaking() {
+            let mut flight = Vec::new();
+            while from.wants_write() {
+                from.write_tls(&mut flight).unwrap();
+            }
+            let mut unread = flight.as_slice();
+            while !unread.is_empty() {
+                to.read_tls(&mut unread).unwrap();
+                if to.process_new_packets().is_err() {
+                    return false;
+                }
+            }
+            std::mem::swap(&mut from, &mut to);
+        }
+        true
+    }
+
+    #[test]
+    fn replicas_connect_with_any_clocks_and_through_a_rotation_but_not_to_another_mesh() {
+        let mut authorities = Authorities::generate("mesh.local", START_MS).unwrap();
+        let at = |authorities: &Authorities, now_ms| {
+            authorities.replica_credentials(TTL, now_ms).unwrap()
+        };
+        let first = at(&authorities, START_MS);
+        assert_eq!(first.certificate.id, "spiffe://mesh.local/replica");
+        assert!(can_connect(&first, &at(&authorities, DAY_MS)));
+        assert!(can_connect(
+            &first,
+            &at(&authorities, START_MS + 300 * DAY_MS)
+        ));
+        let other = Authorities::generate("mesh.local", START_MS).unwrap();
+        assert!(!can_connect(&first, &at(&other, START_MS)));
+
+        authorities
+            .rotate(Duration::from_secs(10), START_MS)
+            .unwrap();
+        let [before, during, after] =
+            [0, 10_000, 110_000].map(|ms| at(&authorities, START_MS + ms));
+        for (one, other) in [(&first, &before), (&before, &during), (&during, &after)] {
+            assert!(can_connect(one, other) && can_connect(other, one));
+        }
+        assert!(!can_connect(&before, &after));
     }
 
     #[test]

@@ -374,7 +374,7 @@ mod tests {
             adapters: Default::default(),
         };
         let problems = Arc::new(Problems::new(client.clone(), "kgents"));
-        Shared::new(client, settings, problems).unwrap()
+        Shared::new(client, settings, problems)
     }
 
     #[tokio::test]

@@ -22,17 +22,17 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 const ACTION: &str = "hold the Lease";
 
 /// Runs `lead` whenever this replica holds the Lease, until `stop` resolves.
-pub(crate) async fn run<F: Future<Output = Result<(), Error>>>(
+pub(crate) async fn run<F: Future<Output = ()>>(
     client: &Client,
     settings: &Settings,
     problems: &Problems,
     lead: impl Fn() -> F,
     stop: impl Future<Output = ()>,
-) -> Result<(), Error> {
+) {
     let mut stop = pin!(stop);
     let manager = tokio::select! {
         manager = manager(client, settings, problems) => manager,
-        () = &mut stop => return Ok(()),
+        () = &mut stop => return,
     };
     let (mut is_holder, releasing) = manager.watch().await;
     let leases = Api::<Lease>::namespaced(client.clone(), &settings.namespace);
@@ -45,7 +45,7 @@ pub(crate) async fn run<F: Future<Output = Result<(), Error>>>(
                 is_standing_by = false;
                 tracing::info!(identity = settings.identity, "leading");
                 tokio::select! {
-                    ended = lead() => ended?,
+                    () = lead() => {}
                     () = until_unconfirmed(&leases, settings, problems) => {}
                 }
                 tracing::warn!(identity = settings.identity, "no longer leading");
@@ -59,15 +59,14 @@ pub(crate) async fn run<F: Future<Output = Result<(), Error>>>(
             let _ = tokio::time::timeout(CONFIRM_EVERY, is_holder.changed()).await;
         }
     };
-    let ended = tokio::select! {
-        ended = terms => ended,
-        () = stop => Ok(()),
-    };
+    tokio::select! {
+        () = terms => {}
+        () = stop => {}
+    }
     // Dropping the receiver releases the Lease, so the next replica need not wait.
     tracing::debug!(identity = settings.identity, "leaving the election");
     drop(is_holder);
     let _ = tokio::time::timeout(RELEASE_TIMEOUT, releasing).await;
-    ended
 }
 
 async fn manager(client: &Client, settings: &Settings, problems: &Problems) -> LeaseManager {

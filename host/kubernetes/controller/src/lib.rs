@@ -9,7 +9,7 @@
 //! - It is not on the request path.
 //!
 //! Reading order: `cache` (the cluster's state), `endpoint`, `plan` and `slices` (pure), then the
-//! loops `sync`, `pods`, `status`, `build`, `discovery` and `spinkube`. `leader` runs them;
+//! loops `trust`, `sync`, `pods`, `status`, `build`, `discovery` and `spinkube`. `leader` runs them;
 //! [`crds`] generates the CRDs.
 
 mod build;
@@ -31,33 +31,28 @@ mod status;
 mod sync;
 mod tenancy;
 mod tracking;
+mod trust;
 mod watch;
 
 pub use settings::Settings;
 
 use std::sync::Arc;
 
-use kgents_kubernetes_api::{Client, Error};
+use kgents_kubernetes_api::Client;
 
 use problems::Problems;
 use shared::Shared;
 
 /// Runs until `stop` resolves: stands by, and reconciles while it is the leader.
-///
-/// # Errors
-/// When an HTTP client cannot be set up.
-pub async fn run(
-    client: Client,
-    settings: Settings,
-    stop: impl Future<Output = ()>,
-) -> Result<(), Error> {
+pub async fn run(client: Client, settings: Settings, stop: impl Future<Output = ()>) {
     let problems = Arc::new(Problems::new(client.clone(), &settings.namespace));
     let client = &client;
     let settings = &settings;
     let problems = &problems;
     let lead = || async move {
-        let shared = Shared::new(client.clone(), settings.clone(), Arc::clone(problems))?;
+        let shared = Shared::new(client.clone(), settings.clone(), Arc::clone(problems));
         tokio::join!(
+            trust::run(&shared),
             watch::run(&shared),
             sync::run(&shared),
             pods::run(&shared),
@@ -66,10 +61,9 @@ pub async fn run(
             discovery::run(&shared),
             spinkube::run(&shared),
         );
-        Ok(())
     };
     tokio::select! {
-        ended = leader::run(client, settings, problems, lead, stop) => ended,
-        () = problems.deliver() => Ok(()),
+        () = leader::run(client, settings, problems, lead, stop) => {}
+        () = problems.deliver() => {}
     }
 }

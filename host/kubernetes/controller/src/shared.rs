@@ -43,7 +43,8 @@ pub(crate) struct Shared {
     pub slices_changed: Notify,
     /// Whether the nucleus may be a new process, which lacks the pods.
     pub needs_pods: AtomicBool,
-    nucleus: kgents_client::Client,
+    /// `None` until the nucleus has published how to verify it.
+    nucleus: watch::Sender<Option<kgents_client::Client>>,
     changed: watch::Sender<()>,
 }
 
@@ -73,9 +74,9 @@ pub(crate) async fn paced<T>(pass: impl FnOnce() -> T) -> T {
 }
 
 impl Shared {
-    pub fn new(client: Client, settings: Settings, problems: Arc<Problems>) -> Result<Self, Error> {
-        Ok(Self {
-            nucleus: kgents_client::Client::new(&settings.nucleus).map_err(|e| unavailable(&e))?,
+    pub fn new(client: Client, settings: Settings, problems: Arc<Problems>) -> Self {
+        Self {
+            nucleus: watch::Sender::default(),
             client,
             settings,
             problems,
@@ -85,7 +86,7 @@ impl Shared {
             slices_changed: Notify::new(),
             needs_pods: AtomicBool::new(false),
             changed: watch::Sender::new(()),
-        })
+        }
     }
 
     pub fn changes(&self) -> Changes {
@@ -102,15 +103,31 @@ impl Shared {
         self.slices_changed.notify_one();
     }
 
+    pub fn set_nucleus(&self, client: kgents_client::Client) {
+        self.nucleus.send_replace(Some(client));
+    }
+
+    /// Resolves once there is a client of the nucleus.
+    pub async fn nucleus_known(&self) {
+        let _ = self.nucleus.subscribe().wait_for(Option::is_some).await;
+    }
+
     /// A client of the nucleus with the current token.
     pub fn nucleus(&self) -> Result<Nucleus, Error> {
+        let client = self.nucleus.borrow().clone().ok_or_else(|| Error {
+            reason: MESH_UNAVAILABLE,
+            message:
+                "cannot verify the nucleus without its keys in the ConfigMap `kgents-sidecar`; \
+                      check that the nucleus runs, and that the controller may watch that ConfigMap"
+                    .to_owned(),
+        })?;
         let file = &self.settings.token_file;
         let token = std::fs::read_to_string(file).map_err(|error| Error {
             reason: MESH_UNAVAILABLE,
             message: format!("cannot read the token `{}`: {error}", file.display()),
         })?;
         let token = Some(token.trim().to_owned());
-        Ok(Nucleus(self.nucleus.clone().with_token(token)))
+        Ok(Nucleus(client.with_token(token)))
     }
 
     pub fn api(&self, resource: &ApiResource, namespace: &str) -> Api<DynamicObject> {

@@ -23,6 +23,7 @@ pub(crate) async fn run(shared: &Shared) {
     let mut backoff = Backoff::default();
     let mut version = String::new();
     let mut failures = 0;
+    let _ = tokio::time::timeout(RETRY_MAX, shared.nucleus_known()).await;
     loop {
         match step(shared, &mut version).await {
             Ok(has_sent) => {

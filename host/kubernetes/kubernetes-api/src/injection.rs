@@ -1,30 +1,42 @@
 //! The ConfigMap with what pods need for their sidecar. The chart writes the container and its
-//! volumes, and the nucleus adds the mesh key, there and as the admission policy's parameter.
+//! volumes, and the nucleus adds the mesh key, there and as the admission policy's parameter. The
+//! nucleus also adds the [`AdminTrust`] that the controller needs.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::join;
 use futures_util::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::ConfigMap;
+use kgents_client::sync::AdminTrust;
 use kube::api::{DynamicObject, Patch, PatchParams, PostParams};
 use kube::runtime::watcher::watch_object;
 use kube::{Api, Client};
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use crate::{Error, kinds, request};
 
 const NAME: &str = "kgents-sidecar";
+const MESH_KEY: &str = "meshKey";
+const ADMIN_TRUST: &str = "adminTrust";
 /// How long after a failed watch or write the next attempt starts.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Limits the rate of writes if another client keeps undoing them.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Keeps the mesh key in the ConfigMap and the MeshKey, which a deployment tool may replace.
-/// Watches both, and writes one only when its key differs. Runs until the future is dropped.
-pub async fn publish_key(client: &Client, namespace: &str, mesh_key: &str, report: impl Fn(Error)) {
+/// Keeps the keys in the ConfigMap and the MeshKey, which a deployment tool may replace. Watches
+/// both, and writes one only when it differs. Runs until the future or the sender is dropped.
+pub async fn publish_keys(
+    client: &Client,
+    namespace: &str,
+    mesh_key: &str,
+    mut admin_trust: watch::Receiver<Option<AdminTrust>>,
+    report: impl Fn(Error),
+) {
     let keep = async |holder: KeyHolder| loop {
-        match holder.reconcile(mesh_key).await {
+        match holder.reconcile().await {
             // The chart defines the kind MeshKey only together with the admission policy.
             Err(error) if error.reason == Error::NOT_FOUND && holder.is_optional => {}
             Err(error) => report(error),
@@ -32,8 +44,63 @@ pub async fn publish_key(client: &Client, namespace: &str, mesh_key: &str, repor
         }
         tokio::time::sleep(RETRY_AFTER).await;
     };
-    let [config_map, parameter] = KeyHolder::both(client, namespace, mesh_key);
-    join(keep(config_map), keep(parameter)).await;
+    loop {
+        let Ok(Some(trust)) = admin_trust
+            .wait_for(Option::is_some)
+            .await
+            .map(|it| it.clone())
+        else {
+            return;
+        };
+        let [config_map, parameter] = KeyHolder::both(client, namespace, mesh_key, &trust);
+        tokio::select! {
+            _ = join(keep(config_map), keep(parameter)) => {}
+            changed = admin_trust.changed() => if changed.is_err() {
+                return;
+            },
+        }
+    }
+}
+
+/// Passes on each [`AdminTrust`] that the nucleus publishes, and each failure to read one. Runs
+/// until the future is dropped.
+pub async fn follow_admin_trust(
+    client: &Client,
+    namespace: &str,
+    receive: impl Fn(Result<AdminTrust, Error>),
+) {
+    let api = Api::<ConfigMap>::namespaced(client.clone(), namespace);
+    let what = format!("watch the ConfigMap `{NAME}`");
+    loop {
+        let watching = async {
+            let mut states = pin!(watch_object(api.clone(), NAME).peekable());
+            request(&what, states.as_mut().peek().map(|_| Ok(()))).await?;
+            while let Some(state) = states.next().await {
+                let config_map = state.map_err(|error| Error::of_watch(&what, &error))?;
+                let data = config_map.and_then(|it| it.data).unwrap_or_default();
+                if let Some(trust) = admin_trust(&data).transpose() {
+                    receive(trust);
+                }
+            }
+            Ok::<_, Error>(())
+        };
+        match watching.await {
+            Err(error) if error.reason != Error::EXPIRED => receive(Err(error)),
+            _ => {}
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+/// `None` until a nucleus has written to the ConfigMap. An earlier release writes only its mesh key.
+fn admin_trust(data: &BTreeMap<String, String>) -> Result<Option<AdminTrust>, Error> {
+    let Some(text) = data.get(ADMIN_TRUST) else {
+        return Ok(data.contains_key(MESH_KEY).then_some(AdminTrust::Plaintext));
+    };
+    serde_json::from_str(text).map(Some).map_err(|error| Error {
+        reason: "Invalid",
+        message: format!("cannot read `{ADMIN_TRUST}` of the ConfigMap `{NAME}`: {error}"),
+    })
 }
 
 /// An object that holds the mesh key.
@@ -41,15 +108,21 @@ struct KeyHolder {
     api: Api<DynamicObject>,
     kind: &'static str,
     is_optional: bool,
-    /// The JSON pointer of the key.
-    pointer: &'static str,
+    /// The JSON pointer and the value of each field that the patch sets.
+    fields: Vec<(String, String)>,
     patch: Patch<Value>,
     params: PatchParams,
 }
 
 impl KeyHolder {
     /// The ConfigMap and the MeshKey.
-    fn both(client: &Client, namespace: &str, mesh_key: &str) -> [Self; 2] {
+    fn both(client: &Client, namespace: &str, mesh_key: &str, trust: &AdminTrust) -> [Self; 2] {
+        // One write has both, since a mesh key alone would make the controller use plain HTTP.
+        let data = BTreeMap::from([
+            (MESH_KEY, mesh_key.to_owned()),
+            (ADMIN_TRUST, json!(trust).to_string()),
+        ]);
+        let in_data = |(key, value): (&&str, &String)| (format!("/data/{key}"), value.clone());
         let api = |kind| Api::namespaced_with(client.clone(), namespace, kind);
         let config_maps = kinds::named("", "v1", "ConfigMap", "configmaps");
         let keys = kinds::named("injection.kgents.io", "v1", "MeshKey", "meshkeys");
@@ -59,23 +132,23 @@ impl KeyHolder {
                 api: api(&config_maps),
                 kind: "ConfigMap",
                 is_optional: false,
-                pointer: "/data/meshKey",
-                patch: Patch::Merge(json!({ "data": { "meshKey": mesh_key } })),
+                fields: data.iter().map(in_data).collect(),
+                patch: Patch::Merge(json!({ "data": data })),
                 params: PatchParams::default(),
             },
             Self {
                 api: api(&keys),
                 kind: "MeshKey",
                 is_optional: true,
-                pointer: "/spec/key",
+                fields: vec![("/spec/key".to_owned(), mesh_key.to_owned())],
                 patch: Patch::Apply(json!(key)),
                 params: PatchParams::apply("kgents").force(),
             },
         ]
     }
 
-    /// Writes the key whenever the object lacks it, until the watch or a write fails.
-    async fn reconcile(&self, mesh_key: &str) -> Result<(), Error> {
+    /// Writes the fields whenever the object lacks one, until the watch or a write fails.
+    async fn reconcile(&self) -> Result<(), Error> {
         let what = format!("watch the {} `{NAME}`", self.kind);
         let mut states = pin!(watch_object(self.api.clone(), NAME).peekable());
         // The watcher's first request, a list, has no timeout of its own.
@@ -88,8 +161,11 @@ impl KeyHolder {
                 Err(error) if error.reason == Error::EXPIRED => break,
                 Err(error) => return Err(error),
             };
-            let key = object.as_ref().and_then(|it| it.data.pointer(self.pointer));
-            if key.and_then(Value::as_str) != Some(mesh_key) {
+            let has = |(pointer, value): &(String, String)| {
+                let found = object.as_ref().and_then(|it| it.data.pointer(pointer));
+                found.is_some_and(|found| found == value)
+            };
+            if !self.fields.iter().all(has) {
                 self.write().await?;
                 tokio::time::sleep(WRITE_PAUSE).await;
             }
@@ -158,7 +234,7 @@ mod tests {
     async fn writes(list_status: u16, listed: Option<&str>, changes: &[&str]) -> usize {
         let object = |key: &str| {
             json!({ "metadata": { "name": NAME, "resourceVersion": "1" },
-                "data": { "meshKey": key }, "spec": { "key": key } })
+                "data": { "meshKey": key, "adminTrust": r#""plaintext""# }, "spec": { "key": key } })
         };
         let failure = |code: u16| json!({ "kind": "Status", "status": "Failure", "code": code });
         let items = Vec::from_iter(listed.map(object));
@@ -190,8 +266,9 @@ mod tests {
             }
         });
         let client = Client::try_from(kube::Config::new(url.parse().unwrap())).unwrap();
-        let [config_map, parameter] = KeyHolder::both(&client, "kgents", "ours");
-        let results = join(config_map.reconcile("ours"), parameter.reconcile("ours")).await;
+        let [config_map, parameter] =
+            KeyHolder::both(&client, "kgents", "ours", &AdminTrust::Plaintext);
+        let results = join(config_map.reconcile(), parameter.reconcile()).await;
         assert_eq!(results, (Ok(()), Ok(())));
         writes.try_iter().count()
     }
@@ -202,6 +279,21 @@ mod tests {
         assert_eq!(writes(200, None, &["ours"]).await, 2);
         assert_eq!(writes(200, Some("other"), &["ours"]).await, 2);
         assert_eq!(writes(200, Some("ours"), &["other", "ours"]).await, 2);
+    }
+
+    #[test]
+    fn the_controller_uses_plain_http_only_if_the_nucleus_has_published_no_certificate() {
+        let read = |data: Value| admin_trust(&serde_json::from_value(data).unwrap());
+        let tls = AdminTrust::Tls {
+            id: "spiffe://mesh.local/replica".to_owned(),
+            bundle: vec![vec![1, 2]],
+        };
+        assert_eq!(read(json!({ "container": "{}" })), Ok(None));
+        let earlier = read(json!({ "meshKey": "key" }));
+        assert_eq!(earlier, Ok(Some(AdminTrust::Plaintext)));
+        let published = json!({ "meshKey": "key", "adminTrust": json!(tls).to_string() });
+        assert_eq!(read(published), Ok(Some(tls)));
+        assert!(read(json!({ "meshKey": "key", "adminTrust": "" })).is_err());
     }
 
     #[tokio::test]
@@ -215,8 +307,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let client = Client::try_from(kube::Config::new(url.parse().unwrap())).unwrap();
-        let [config_map, _] = KeyHolder::both(&client, "kgents", "ours");
-        let error = config_map.reconcile("ours").await.unwrap_err();
+        let [config_map, _] = KeyHolder::both(&client, "kgents", "ours", &AdminTrust::Plaintext);
+        let error = config_map.reconcile().await.unwrap_err();
         assert!(
             error.message.contains("did not answer"),
             "{}",

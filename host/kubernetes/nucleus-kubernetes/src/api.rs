@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use kgents_client::sync::{self, Inventory, Login, LoginRequest, Token};
+use kgents_client::sync::{self, AdminTrust, Inventory, Login, LoginRequest, Token};
 use kgents_config::kubernetes::Kubernetes;
 use kgents_identity::Grant;
 use kgents_identity::kubernetes::user_id;
@@ -22,7 +22,7 @@ use kgents_types::{Failure, FailureKind, error_chain};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::actions::Actions;
 use crate::keys::Keys;
@@ -116,9 +116,20 @@ impl Cluster {
         self.pods.wait().await;
     }
 
-    /// Refreshes the token keys, probes SpinApps, expires pods and publishes the mesh key until the
-    /// future is dropped.
-    pub async fn run(&self, mesh_key: &str) {
+    /// Publishes what sidecars and the controller verify the nucleus with, until the future is dropped.
+    pub async fn publish_keys(&self, mesh_key: &str, admin: watch::Receiver<Option<AdminTrust>>) {
+        let namespace = self.settings.namespace.get();
+        injection::publish_keys(&self.client, namespace, mesh_key, admin, |error| {
+            tracing::warn!(
+                error.message,
+                "cannot publish the mesh key for injected sidecars and the controller"
+            );
+        })
+        .await;
+    }
+
+    /// Refreshes the token keys, probes SpinApps and expires pods until the future is dropped.
+    pub async fn run(&self) {
         let clock = &self.services.clock;
         let probe = async {
             loop {
@@ -138,18 +149,10 @@ impl Cluster {
                 let _ = tokio::task::spawn_blocking(move || pods.refresh()).await;
             }
         };
-        let namespace = self.settings.namespace.get();
-        let publish = injection::publish_key(&self.client, namespace, mesh_key, |error| {
-            tracing::warn!(
-                error.message,
-                "cannot publish the mesh key for injected sidecars"
-            );
-        });
         tokio::join!(
             self.keys.refresh_loop(&self.client, &self.services),
             probe,
-            expire,
-            publish
+            expire
         );
     }
 

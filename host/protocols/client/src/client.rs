@@ -48,8 +48,16 @@ impl Client {
         } else {
             Roots::Empty
         };
-        let http = kgents_http_client::builder(roots)
-            .map_err(|error| Error::unreachable(url, error))?
+        let tls = kgents_http_client::client_config(roots);
+        Self::with_tls(url, tls.map_err(|error| Error::unreachable(url, error))?)
+    }
+
+    /// Like [`Self::new`], with the caller's own TLS configuration.
+    ///
+    /// # Errors
+    /// When the HTTP client cannot be set up.
+    pub fn with_tls(url: &str, tls: rustls::ClientConfig) -> Result<Self, Error> {
+        let http = kgents_http_client::builder_with(tls)
             .no_proxy()
             .connect_timeout(CONNECT_TIMEOUT)
             .build()

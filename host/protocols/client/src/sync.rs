@@ -18,6 +18,21 @@ pub const LOGIN_PATH: &str = "/v1/login";
 /// The largest request body that the nucleus reads.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 
+/// How the controller connects to the admin listener. The leader publishes it through the API server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AdminTrust {
+    /// A replica runs a release whose admin listener has no TLS.
+    Plaintext,
+    /// Every replica presents an X.509-SVID.
+    Tls {
+        /// Their SPIFFE ID.
+        id: String,
+        /// The mesh's CAs, in DER.
+        bundle: Vec<Vec<u8>>,
+    },
+}
+
 /// The kinds of resources, in the order in which changes are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "they are the Kubernetes kinds")]

@@ -40,9 +40,14 @@ pub enum Roots<'a> {
 /// # Errors
 /// As [`client_config`].
 pub fn builder(roots: Roots<'_>) -> io::Result<ClientBuilder> {
-    Ok(reqwest::Client::builder()
-        .tls_backend_preconfigured(client_config(roots)?)
-        .redirect(redirect::Policy::none()))
+    client_config(roots).map(builder_with)
+}
+
+/// Like [`builder`], with the caller's own TLS configuration.
+pub fn builder_with(tls: ClientConfig) -> ClientBuilder {
+    reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .redirect(redirect::Policy::none())
 }
 
 /// A client configuration that trusts `roots` and presents no certificate.

@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
+use crate::replica_tls::ReplicaTls;
+
 /// How long a call waits for a leader, beyond the last one's drain: as long as for the database.
 const HOLD_MAX: Duration = Duration::from_secs(30);
 /// How much longer a drain lasts at most, because calls have waited for a leader.
@@ -24,6 +26,7 @@ pub(crate) struct Front {
     callers: Forwarder,
     clusters: Forwarder,
     pub link: Arc<Link>,
+    pub tls: Arc<ReplicaTls>,
     /// `None` if it forwards every call.
     pub server: Option<Arc<Server>>,
     /// Why it is not ready, as last logged.
@@ -31,12 +34,13 @@ pub(crate) struct Front {
 }
 
 impl Front {
-    pub fn new(drain_timeout: Duration) -> std::io::Result<Self> {
+    pub fn new(drain_timeout: Duration, tls: Arc<ReplicaTls>) -> std::io::Result<Self> {
         let hold_max = drain_timeout + HOLD_MAX;
         Ok(Self {
-            callers: Forwarder::new(hold_max),
-            clusters: Forwarder::new(hold_max),
-            link: Arc::new(Link::new(hold_max)?),
+            callers: Forwarder::new(hold_max, tls.clone()),
+            clusters: Forwarder::for_public_requests(hold_max),
+            link: Arc::new(Link::new(hold_max, tls.clone())?),
+            tls,
             server: None,
             problem: Mutex::default(),
         })
@@ -48,17 +52,18 @@ impl Front {
         } else {
             Destination::Nobody
         };
-        self.callers
-            .set_leader(match (leader.listen, leader.records) {
-                (Some(address), _) => Destination::Serving(address),
-                (None, Some(address)) if leader.can_hand_over => Destination::Serving(address),
-                (None, Some(address)) => Destination::Draining(address),
-                (None, None) => absent,
-            });
-        self.clusters
-            .set_leader(leader.federation.map_or(absent, Destination::Serving));
-        self.link
-            .set_leader(leader.records, leader.standby_key.map(Key));
+        let callers = match (leader.listen, leader.records) {
+            (Some(address), _) => Destination::Serving(address),
+            (None, Some(address)) if leader.can_hand_over => Destination::Serving(address),
+            (None, Some(address)) => Destination::Draining(address),
+            (None, None) => absent,
+        };
+        self.callers.set_leader(callers, leader.has_tls);
+        // Clusters use TLS, which is copied, for all but a public greeting.
+        let clusters = leader.federation.map_or(absent, Destination::Serving);
+        self.clusters.set_leader(clusters, false);
+        let key = leader.standby_key.map(Key);
+        self.link.set_leader(leader.records, key, leader.has_tls);
     }
 
     pub fn set_problem(&self, problem: Option<&'static str>) {

@@ -13,6 +13,7 @@ use kgents_listener::shutdown::CLOSING_TIME;
 use kgents_nucleus::Nucleus;
 use kgents_standby::{FormerLeader, Leader};
 use kgents_storage_backend::postgres::{self, Lease};
+use prometheus_client::registry::Registry as Metrics;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -21,6 +22,7 @@ use tracing::debug;
 
 use crate::candidacy::Candidacy;
 use crate::front::{DRAIN_EXTENSION_MAX, Front};
+use crate::{draining_admin, standby};
 
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// The time for the last requests to begin, once the listeners are closed.
@@ -48,6 +50,7 @@ pub(crate) struct Spare {
     pub candidacy: Candidacy,
     /// Second handles of the listeners' sockets.
     pub listen: TcpListener,
+    pub admin: TcpListener,
     pub federation: Option<TcpListener>,
 }
 
@@ -72,6 +75,7 @@ impl Leadership {
         let Some(Spare {
             mut candidacy,
             listen,
+            admin,
             federation,
         }) = self.spare.take()
         else {
@@ -103,6 +107,12 @@ impl Leadership {
         let front = Arc::clone(&self.front);
         let accepting = async move { match front.accept(&listen, federation.as_ref()).await {} };
         self.handed_over.accepting.spawn(accepting);
+        // The leader's own metrics would now count beside those of the next one.
+        let mut metrics = Metrics::default();
+        standby::register_role(&mut metrics, false);
+        let tls = Arc::clone(&self.front.tls);
+        let serving_admin = draining_admin::serve(admin, tls, Arc::new(metrics));
+        self.handed_over.following.spawn(serving_admin);
         sleep(SETTLE_TIME).await;
         let changes = timeout(CHANGES_WAIT_MAX, wait_until(|| !self.needs_lease())).await;
         if changes.is_err() {

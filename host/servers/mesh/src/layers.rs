@@ -208,8 +208,7 @@ impl Layers {
             tasks.spawn(check_guards(Arc::clone(&self.nucleus.reflexes)));
         }
         if let Some(cluster) = self.cluster.clone() {
-            let mesh_key = self.sidecars.mesh_key().to_string();
-            tasks.spawn(async move { cluster.run(&mesh_key).await });
+            tasks.spawn(async move { cluster.run().await });
         }
         has_cards
     }

@@ -1,8 +1,8 @@
 //! The kgents server as a library. [`start`] opens a data folder, binds the listeners and returns a
 //! running [`Mesh`]. Signals, logging and terminal output are left to the caller.
 //!
-//! Reading order: `server` (start and stop), `standby`, `preflight`, `candidacy`, `promotion` and
-//! `handover` (replicas), `layers` (builds the subsystems), [`settings`]
+//! Reading order: `server` (start and stop), `standby`, `preflight`, `candidacy`, `promotion`,
+//! `handover` and `replica_tls` (replicas), `layers` (builds the subsystems), [`settings`]
 //! (converts mesh.yaml for each), `watch`, `reload`, `policies` and `agents` (the mesh folder), [`reflexes`],
 //! [`deciders`] and [`suite`] (the Wasm components), `admin` and `problems` (the admin listener).
 //!
@@ -18,6 +18,7 @@ mod backups;
 mod candidacy;
 mod data_dir;
 pub mod deciders;
+mod draining_admin;
 mod error;
 mod front;
 mod gateway_key;
@@ -40,6 +41,7 @@ mod promotion;
 pub mod reflexes;
 mod reload;
 mod remote_reflexes;
+mod replica_tls;
 mod server;
 pub mod settings;
 mod shared_config;

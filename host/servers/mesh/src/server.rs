@@ -7,7 +7,7 @@ use crate::problems::Inspector;
 use crate::standby::{self, Standby};
 use crate::{
     EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, audited_changes, backups,
-    candidacy, handler, offline_commands, standby_calls, watch,
+    candidacy, handler, offline_commands, settings, standby_calls, watch,
 };
 use anyhow::Context as _;
 use futures_util::future::{FusedFuture as _, FutureExt as _};
@@ -111,6 +111,7 @@ impl Mesh {
             options,
             lease,
             front,
+            tls,
             key,
             metrics,
             telemetry,
@@ -119,6 +120,10 @@ impl Mesh {
             ..
         } = standby;
         let addresses = listeners.addresses()?;
+        if let Some(tls) = &tls {
+            // The first start has just created the CA.
+            block_in_place(|| tls.refresh());
+        }
         backups::record_gaps(&layers, &state, &run.trust_domain).await?;
         block_in_place(|| layers.nucleus.trainer.begin());
 
@@ -152,14 +157,22 @@ impl Mesh {
         if let Some(dir) = &config.mesh_dir {
             watch::start(dir, config, &layers, &mut background)?;
         }
-        background.spawn(serve::serve(
+        let spare_admin = lease.as_ref().map(|_| standby::duplicate(&listeners.admin));
+        background.spawn(serve::serve_with_tls(
             listeners.admin,
+            tls.clone().map(|tls| tls as _),
             stopping.clone(),
             move |request, _| {
                 let admin = Arc::clone(&admin);
                 async move { admin.answer(request).await }
             },
         ));
+        if let Some((cluster, tls)) = layers.cluster.clone().zip(tls.as_ref()) {
+            // The controller needs this before it can send the pods.
+            let mesh_key = layers.sidecars.mesh_key().to_string();
+            let admin_trust = tls.admin_trust();
+            background.spawn(async move { cluster.publish_keys(&mesh_key, admin_trust).await });
+        }
         if let Some(cluster) = &layers.cluster {
             cluster.wait_for_pods().await;
         }
@@ -183,24 +196,27 @@ impl Mesh {
         // Before the first call, which would use up the space.
         block_in_place(|| drop(loan));
 
-        let leadership = match (lease, routes, front, candidacy) {
-            (Some(lease), Some(routes), Some(front), Some(candidacy)) => Some(Leadership {
-                nucleus: Arc::clone(&layers.nucleus),
-                handler: Arc::clone(&handler),
-                lease,
-                routes,
-                front: Arc::new(front),
-                spare: Some(Spare {
-                    candidacy,
-                    listen: standby::duplicate(&listeners.listen)?,
-                    federation: listeners
-                        .federation
-                        .as_ref()
-                        .map(standby::duplicate)
-                        .transpose()?,
-                }),
-                handed_over: HandedOver::default(),
-            }),
+        let leadership = match (lease.zip(spare_admin), routes, front, candidacy) {
+            (Some((lease, admin)), Some(routes), Some(front), Some(candidacy)) => {
+                Some(Leadership {
+                    nucleus: Arc::clone(&layers.nucleus),
+                    handler: Arc::clone(&handler),
+                    lease,
+                    routes,
+                    front: Arc::new(front),
+                    spare: Some(Spare {
+                        candidacy,
+                        listen: standby::duplicate(&listeners.listen)?,
+                        admin: admin?,
+                        federation: listeners
+                            .federation
+                            .as_ref()
+                            .map(standby::duplicate)
+                            .transpose()?,
+                    }),
+                    handed_over: HandedOver::default(),
+                })
+            }
             _ => None,
         };
         let shutdown = Shutdown {
@@ -210,6 +226,11 @@ impl Mesh {
         let mut servers = JoinSet::new();
         if let Some((federation, listener)) = layers.federation.zip(listeners.federation) {
             servers.spawn(federation.serve(Arc::clone(&handler), listener, shutdown.clone()));
+        }
+        let mut listener_tls = layers.sidecars.tls();
+        if let Some(leadership) = &leadership {
+            let rule = settings::sidecars::plaintext_rule(config, addresses.listen);
+            listener_tls = Arc::clone(&leadership.front.tls).beside(listener_tls, rule);
         }
         let is_closing = Arc::new(AtomicBool::new(false));
         let shared_handler = Arc::clone(&handler);
@@ -222,7 +243,7 @@ impl Mesh {
                 Arc::clone(&shared_handler)
             }),
             listeners.listen,
-            Some(layers.sidecars.tls()),
+            Some(listener_tls),
             shutdown,
         ));
         Ok(Self {

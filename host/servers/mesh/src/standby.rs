@@ -29,8 +29,12 @@ use crate::front::Front;
 use crate::listener::Listeners;
 use crate::preflight::Preflight;
 use crate::preloaded::Preloaded;
+use crate::replica_tls::ReplicaTls;
 use crate::shared_config::SharedConfig;
-use crate::{Error, Failure, GatewayKeySource, Options, admin, data_dir, handler, standby_calls};
+use crate::{
+    Error, Failure, GatewayKeySource, Options, admin, data_dir, draining_admin, handler,
+    standby_calls,
+};
 
 /// A replica that has its data folder and its listeners, but does not lead yet.
 pub struct Standby {
@@ -42,6 +46,8 @@ pub struct Standby {
     pub(crate) lease: Option<Arc<Lease>>,
     /// Set on a database.
     pub(crate) front: Option<Front>,
+    /// Set on a database, and in Kubernetes.
+    pub(crate) tls: Option<Arc<ReplicaTls>>,
     /// The secret of its standbys once it leads. Set on a database.
     pub(crate) key: Option<Key>,
     /// The metrics that it will have as the leader.
@@ -80,12 +86,10 @@ impl Standby {
             block_in_place(|| data_dir::note_mesh_folder(config))?;
             let drain_timeout = config.mesh.drain_timeout.get();
             let mut candidacy = None;
-            let mut front = None;
             let mut key = None;
             let mut config = config.clone();
             let mut shared = None;
             if let Some(database) = state.database() {
-                front = Some(Front::new(drain_timeout)?);
                 key = Some(Key::random()?);
                 let advertised = |bound| advertised(bound, options.advertise, database);
                 let address = advertised(addresses.listen)?;
@@ -104,6 +108,7 @@ impl Standby {
                     standby_key: key.map(|key| key.0),
                     can_hand_over: true,
                     compares_faults: true,
+                    has_tls: true,
                     ..Leader::default()
                 };
                 let has_suite_deciders =
@@ -119,6 +124,15 @@ impl Standby {
                 let delay = candidacy::delay_after_failure(&config.data_dir);
                 candidacy = Some(Candidacy::new(database, own, preflight, delay)?);
             }
+            let has_database = state.database().is_some();
+            let tls = (has_database || config.mesh.kubernetes.is_some()).then(|| {
+                let clock = Arc::clone(&options.clock);
+                block_in_place(|| ReplicaTls::start(&config, &state, addresses.listen, clock))
+            });
+            let front = tls.clone().filter(|_| has_database);
+            let front = front
+                .map(|tls| Front::new(drain_timeout, tls))
+                .transpose()?;
             let mut metrics = Metrics::default();
             let telemetry = options
                 .export_traces
@@ -135,6 +149,7 @@ impl Standby {
                 options,
                 lease: None,
                 front,
+                tls,
                 key,
                 metrics,
                 telemetry,
@@ -210,7 +225,7 @@ impl Standby {
         block_in_place(|| self.preloaded.load_model(config));
         let mut metrics = Metrics::default();
         register_role(&mut metrics, false);
-        let serves_calls = standby_calls::are_served(config, &self.options);
+        let serves_calls = !self.options.gateway_only;
         debug!(serves_calls, "another replica leads; starting as a standby");
         if serves_calls {
             let starting = || {
@@ -257,11 +272,16 @@ impl Standby {
                 .embed_cards(&self.state, Arc::clone(&candidacy.preflight)),
         );
         preparing.spawn(Arc::clone(&self.preloaded.decider_loader).follow());
-        let admin = serve::serve(admin, stopping, move |request, _| {
-            let pages = Arc::clone(&pages);
-            let (head, _) = request.into_parts();
-            async move { pages.answer(&head).await }
-        });
+        let admin = serve::serve_with_tls(
+            admin,
+            Some(front.tls.clone()),
+            stopping,
+            move |request, _| {
+                let pages = Arc::clone(&pages);
+                let (head, _) = request.into_parts();
+                async move { pages.answer(&head).await }
+            },
+        );
         tokio::select! {
             lease = candidacy.run(front) => self.lease = Some(lease),
             never = front.accept(&self.listeners.listen, self.listeners.federation.as_ref()) => match never {},
@@ -290,17 +310,28 @@ impl Standby {
             return;
         };
         candidacy.withdraw();
+        let Listeners {
+            listen,
+            admin,
+            federation,
+            ..
+        } = listeners;
+        // It ends with this future.
+        let mut serving_admin = JoinSet::new();
+        let tls = Arc::clone(&front.tls);
+        serving_admin.spawn(draining_admin::serve(admin, tls, self.own_metrics));
         let drained = async {
             front.begin_stop();
-            let accepting = front.accept(&listeners.listen, listeners.federation.as_ref());
+            let accepting = front.accept(&listen, federation.as_ref());
             let _ = tokio::time::timeout(CLOSING_TIME, accepting).await;
-            drop(listeners);
+            drop((listen, federation));
+            let until = tokio::time::Instant::now() + self.drain_timeout;
             tokio::select! {
-                            () = front.drain() => debug!("all calls have ended"),
-                            () = front.drain_expired(tokio::time::Instant::now() + self.drain_timeout) => {
-            debug!("the drain has timed out; aborting calls in flight");
+                () = front.drain() => debug!("all calls have ended"),
+                () = front.drain_expired(until) => {
+                    debug!("the drain has timed out; aborting calls in flight");
+                }
             }
-                        }
         };
         let stopped = async {
             tokio::select! {

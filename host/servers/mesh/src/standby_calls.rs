@@ -21,11 +21,6 @@ use crate::listener::Addresses;
 use crate::preflight::Preflight;
 use crate::{Options, deciders, handler, inference, settings};
 
-/// Whether standbys serve calls. They take them only in plain HTTP.
-pub fn are_served(config: &Config, options: &Options) -> bool {
-    !options.gateway_only && !config.mesh.tls.required
-}
-
 /// The parts of a replica that its server needs.
 pub struct Replica<'a> {
     pub state: &'a State,

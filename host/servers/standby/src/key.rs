@@ -1,5 +1,6 @@
 //! Encrypts the messages between a leader and its standbys. Each leader has a key of its own, which
-//! standbys read from the database.
+//! standbys read from the database. It ties a message to one term, and protects the messages of a
+//! release without mutual TLS.
 
 use std::io;
 

@@ -19,7 +19,7 @@
 //! Design: replicas do not append to the database themselves. That would need a second
 //! implementation of the trail and the ledger, and they would queue for the same lock there.
 //!
-//! Reading order: `key`, `messages`, `link`; `publisher`, `chains`, `leader`; `rules`, `transport`,
+//! Reading order: `key`, `messages`, `link_client`, `link`; `publisher`, `chains`, `leader`; `rules`, `transport`,
 //! `view`, `announcer`, `queue`, `attempt`, `ports` and `server`; `former_leader`.
 
 mod announcer;
@@ -29,6 +29,7 @@ mod former_leader;
 mod key;
 mod leader;
 mod link;
+mod link_client;
 mod messages;
 mod ports;
 mod publisher;

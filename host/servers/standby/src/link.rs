@@ -7,12 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use kgents_http_client::Roots;
-use kgents_listener::forward::no_leader;
-use kgents_listener::http_handler::peers::STANDBY_PATH;
+use kgents_listener::forward::{Replicas, no_leader};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Accounts, Balance, Reservation};
-use kgents_types::Failure;
+use kgents_types::{Failure, error_chain};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -20,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use crate::key::Key;
+use crate::link_client::LinkClient;
 use crate::messages::{HandoverRequest, KEY_ID, Request};
 
 /// After this, a request is sent again on another connection.
@@ -32,11 +31,12 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 struct Target {
     address: SocketAddr,
     key: Option<Key>,
+    has_tls: bool,
 }
 
 /// The connection to the leader.
 pub struct Link {
-    client: reqwest::Client,
+    client: LinkClient,
     leader: watch::Sender<Option<Target>>,
     /// When the leader last answered or changed.
     heard: Mutex<Instant>,
@@ -50,10 +50,9 @@ impl Link {
     ///
     /// # Errors
     /// If the HTTP client cannot be set up.
-    pub fn new(hold_max: Duration) -> io::Result<Self> {
-        let builder = kgents_http_client::builder(Roots::Empty)?.no_proxy();
+    pub fn new(hold_max: Duration, replicas: Arc<dyn Replicas>) -> io::Result<Self> {
         Ok(Self {
-            client: builder.build().map_err(io::Error::other)?,
+            client: LinkClient::new(replicas)?,
             leader: watch::Sender::default(),
             heard: Mutex::new(Instant::now()),
             batches: Arc::default(),
@@ -62,13 +61,18 @@ impl Link {
     }
 
     /// Sets the leader's address, or holds requests for `None`. Without a key, it takes none.
-    pub fn set_leader(&self, address: Option<SocketAddr>, key: Option<Key>) {
-        let next = address.map(|address| Target { address, key });
+    /// `has_tls` is false for a leader of a release without mutual TLS.
+    pub fn set_leader(&self, address: Option<SocketAddr>, key: Option<Key>, has_tls: bool) {
+        let next = address.map(|address| Target {
+            address,
+            key,
+            has_tls,
+        });
         let replace = |known: &mut _| std::mem::replace(known, next) != next;
         if self.leader.send_if_modified(replace) {
             match address {
                 Some(leader) => {
-                    debug!(%leader, takes_records = key.is_some(), "following a new leader")
+                    debug!(%leader, takes_records = key.is_some(), has_tls, "following a new leader")
                 }
                 None => debug!("there is no leader; holding requests"),
             }
@@ -162,17 +166,18 @@ impl Link {
         let key = target.key?;
         let sealed = bytes::Bytes::from(key.seal(request.to_vec(), None).ok()?);
         let posting = async {
-            let url = format!("http://{}{STANDBY_PATH}", target.address);
-            let request = self.client.post(url).header(KEY_ID, key.id());
-            let response = request.body(sealed.clone()).send().await?;
-            response.error_for_status()?.bytes().await
+            let request = self.client.post(target.address, target.has_tls)?;
+            let request = request.header(KEY_ID, key.id()).body(sealed.clone());
+            anyhow::Ok(request.send().await?.error_for_status()?.bytes().await?)
         };
         let response = tokio::select! {
             response = timeout(ATTEMPT_TIMEOUT, posting) => response.ok()?,
             _ = leader.wait_for(|next| next.is_some_and(|next| next != target)) => return None,
         };
         let response = response
-            .inspect_err(|error| debug!(%error, "the leader has not answered"))
+            .inspect_err(|error| {
+                debug!(error = error_chain(&**error), "the leader has not answered")
+            })
             .ok()?;
         let response = key.open(&response, Some(&sealed))?;
         *self.heard.lock() = Instant::now();

@@ -4,7 +4,7 @@
 
 mod judge;
 mod load;
-mod network;
+pub mod network;
 mod plan;
 mod world;
 

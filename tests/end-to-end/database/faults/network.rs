@@ -67,7 +67,8 @@ pub fn isolate(filter: &str) -> bool {
     false
 }
 
-fn shell(script: &str) {
+/// Runs a script that may use `ip` and `nft`.
+pub fn shell(script: &str) {
     run(Command::new("sh").args(["-ec", &format!("{ADMIN_PATH}; {script}")])).unwrap();
 }
 

@@ -46,8 +46,8 @@ pub fn run(args: ControllerArgs, context: &Context, verbosity: u8) -> anyhow::Re
                 _ => text(StatusCode::NOT_FOUND, "not found\n"),
             }
         }));
-        let ended = kgents_controller::run(client, settings, shutdown_signal()).await;
-        anyhow::Ok(ended.map_err(Failure::from)?)
+        kgents_controller::run(client, settings, shutdown_signal()).await;
+        anyhow::Ok(())
     });
     runtime.shutdown_timeout(Duration::from_secs(1));
     ended.map(|()| ExitCode::SUCCESS)

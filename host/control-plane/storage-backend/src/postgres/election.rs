@@ -17,7 +17,7 @@ use tracing::debug;
 use super::candidacy::{Stance, StanceLog, Vacancy};
 use super::lease::{DOUBT_AFTER, KIND, Leader, Lease, RENEW_EVERY};
 use super::pool::{Pool, column};
-use super::replicas::Heartbeat;
+use super::replicas::{HAS_TLS, Heartbeat};
 
 /// How long a leader may fail to renew its lease.
 const LEASE: Duration = Duration::from_secs(4);
@@ -81,7 +81,8 @@ pub struct Election {
 
 impl Election {
     pub(super) fn new(pool: Arc<Pool>, candidate: Leader) -> io::Result<Self> {
-        let holder = super::random_id()?;
+        let mark = if candidate.has_tls { HAS_TLS } else { "" };
+        let holder = format!("{}{mark}", super::random_id()?);
         Ok(Self {
             heartbeat: candidate
                 .listen

@@ -40,6 +40,8 @@ pub struct Leader {
     pub seeks_successor: bool,
     /// Whether its release tells a standby which faults of their settings it shares.
     pub compares_faults: bool,
+    /// Whether its release takes the requests of other replicas over mutual TLS.
+    pub has_tls: bool,
     /// The Unix time of the last failover, or 0 if none is known. A successor keeps it in a handover.
     pub failover_seconds: u64,
     /// Whether it is late in renewing its lease. All other fields are then empty.

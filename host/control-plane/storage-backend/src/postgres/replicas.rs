@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +29,9 @@ const HEARTBEAT: &str = "with expired as (delete from kgents_replicas where addr
 const LIST: &str = "select address, version, replica.holder is not distinct from mesh.holder \
     from kgents_replicas replica, kgents_mesh mesh \
     where seen > now() - interval '5 seconds' order by address";
+/// Ends the id of a replica that uses mutual TLS. A column could not say that: after a rollback, the
+/// earlier release's heartbeat would take over the row of its address, and leave the column as it is.
+pub(super) const HAS_TLS: &str = "+tls";
 
 /// A replica that has sent a heartbeat in the last five seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +73,18 @@ impl Database {
             self.tables().commit(&[FOLDERS.put(key, json)])?;
         }
         Ok(is_new)
+    }
+
+    /// The addresses of the replicas that lack mutual TLS. One stays listed for a minute after its
+    /// last heartbeat, so that an outage of the database drops none.
+    pub fn plaintext_replicas(&self) -> io::Result<Vec<IpAddr>> {
+        let sql = "select address from kgents_replicas where holder not like '%' || $1";
+        let read = |row: &Row| {
+            let address = column::<&str>(row, 0)?.parse::<SocketAddr>();
+            Ok(address.map_err(io::Error::other)?.ip().to_canonical())
+        };
+        let rows = self.0.read(sql, &[(&HAS_TLS, Type::TEXT)])?;
+        rows.iter().map(read).collect()
     }
 
     /// Deletes the reports of the replicas that have stopped.

@@ -2,9 +2,11 @@
 //!
 //! Plain HTTP goes request by request, each only after the leader has answered a probe. So a leader
 //! that has died or hangs gets no further call, and a standby can stop between two requests.
-//! TLS is copied as bytes, since it must end at the leader.
+//! These requests travel over mutual TLS. A caller's own TLS is copied as bytes, since it must end at
+//! the leader.
 
 mod leaders;
+mod replicas;
 mod subscriptions;
 
 use std::collections::HashSet;
@@ -30,11 +32,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::http_handler::{self, Body, RequestBody};
+use crate::http_handler::{self, Body, RequestBody, peers};
 use crate::when_woken::WhenWoken;
-use crate::{serve, tls};
+use crate::{plaintext, serve, tls};
 pub use leaders::Destination;
 use leaders::{Leaders, Work};
+pub use replicas::{REPLICA_SERVER_NAME, Replicas};
+use replicas::{Target, connect, connect_http2};
 
 /// The time for a connection and a probe, after which they are repeated.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -59,6 +63,7 @@ pub trait Local: Send + Sync {
 #[derive(Default)]
 struct Shared {
     leaders: Leaders,
+    leader_has_tls: bool,
     closes_after_response: bool,
     is_stopping: bool,
     is_draining: bool,
@@ -70,22 +75,34 @@ pub struct Forwarder {
     shared: watch::Sender<Shared>,
     copied: Copied,
     hold_max: Duration,
+    replicas: Option<Arc<dyn Replicas>>,
 }
 
 impl Forwarder {
     /// A call waits up to `hold_max` for a leader.
-    pub fn new(hold_max: Duration) -> Self {
+    pub fn new(hold_max: Duration, replicas: Arc<dyn Replicas>) -> Self {
+        Self {
+            replicas: Some(replicas),
+            ..Self::for_public_requests(hold_max)
+        }
+    }
+
+    /// A forwarder for a listener whose plain HTTP carries no token. It refuses none, and adds no TLS.
+    pub fn for_public_requests(hold_max: Duration) -> Self {
         Self {
             shared: watch::Sender::default(),
             copied: Copied::default(),
             hold_max,
+            replicas: None,
         }
     }
 
-    /// Sets where new calls go.
-    pub fn set_leader(&self, leader: Destination) {
-        self.shared
-            .send_if_modified(|shared| shared.leaders.set(leader, Instant::now()));
+    /// Sets where new calls go, and whether that listener takes them over mutual TLS.
+    pub fn set_leader(&self, leader: Destination, has_tls: bool) {
+        self.shared.send_if_modified(|shared| {
+            shared.leader_has_tls = has_tls;
+            shared.leaders.set(leader, Instant::now())
+        });
     }
 
     /// Like [`Self::close_after_responses`], and fails `/readyz`.
@@ -138,6 +155,7 @@ impl Forwarder {
                 from,
                 local: local.clone(),
                 hold_max: self.hold_max,
+                replicas: self.replicas.clone(),
                 shared: self.shared.subscribe(),
                 copied: self.copied.clone(),
                 upstream: Mutex::default(),
@@ -159,9 +177,10 @@ struct Client {
     from: SocketAddr,
     local: Option<Arc<dyn Local>>,
     hold_max: Duration,
+    replicas: Option<Arc<dyn Replicas>>,
     shared: watch::Receiver<Shared>,
     copied: Copied,
-    upstream: Mutex<Option<(SocketAddr, Sender)>>,
+    upstream: Mutex<Option<(Target, Sender)>>,
 }
 
 impl Client {
@@ -193,36 +212,50 @@ impl Client {
         let _ = connection.await;
     }
 
+    /// `None` while such requests are held.
+    fn target(&self, work: Work) -> Option<Target> {
+        let shared = self.shared.borrow();
+        Some(Target {
+            address: shared.leaders.address_for(work)?,
+            has_tls: shared.leader_has_tls,
+        })
+    }
+
     /// Repeats `attempt` with the current leader until it succeeds, or the call has waited too long.
-    async fn hold<T, F>(&self, work: Work, attempt: impl Fn(SocketAddr) -> F) -> Option<T>
+    async fn hold<T, F>(&self, work: Work, attempt: impl Fn(Target) -> F) -> Option<T>
     where
         F: Future<Output = io::Result<T>>,
     {
         let is_loopback = |address: SocketAddr| address.ip().to_canonical().is_loopback();
+        let mut last_error = None;
         let attempts = async {
             loop {
-                let leader = self.shared.borrow().leaders.address_for(work);
-                if let Some(leader) = leader {
+                if let Some(target) = self.target(work) {
+                    let leader = target.address;
                     // The leader trusts loopback connections to be local.
                     if is_loopback(leader) && !is_loopback(self.from) {
                         tracing::error!(%leader, "cannot forward a call from another machine; start the leader with --advertise");
                         return None;
                     }
-                    if let Ok(Ok(reached)) = timeout(ATTEMPT_TIMEOUT, attempt(leader)).await {
-                        return Some(reached);
+                    match timeout(ATTEMPT_TIMEOUT, attempt(target)).await {
+                        Ok(Ok(reached)) => return Some(reached),
+                        Ok(Err(error)) => last_error = Some(error),
+                        Err(elapsed) => last_error = Some(elapsed.into()),
                     }
                 }
                 sleep(RETRY_DELAY).await;
             }
         };
-        timeout(self.hold_max, attempts).await.unwrap_or_else(|_| {
-            tracing::warn!("refused a call, since no leader can be reached");
+        let reached = timeout(self.hold_max, attempts).await;
+        reached.unwrap_or_else(|_| {
+            let error = last_error.map(|error| kgents_types::error_chain(&error));
+            tracing::warn!(error, "refused a call, since no leader can be reached");
             None
         })
     }
 
     async fn copy(&self, mut socket: TcpStream) {
-        let reach = |leader| async move { Ok((connect(leader).await?, leader)) };
+        let reach = |to: Target| async move { Ok((connect(to.address).await?, to.address)) };
         let Some((mut upstream, leader)) = self.hold(Work::Continued, reach).await else {
             return;
         };
@@ -263,6 +296,17 @@ impl Client {
         &self,
         request: Request<Incoming>,
     ) -> io::Result<Response<Either<Incoming, Body>>> {
+        let from = self.from.ip();
+        let rule_for_remote = self.replicas.as_ref().and_then(|replicas| {
+            let rule = replicas.plaintext_rule();
+            (!rule.is_local(from) && !replicas.is_plaintext_replica(from)).then_some(rule)
+        });
+        let path = request.uri().path();
+        if rule_for_remote.is_some_and(|rule| rule.requires_tls)
+            && let Some(failure) = plaintext::refusal(path)
+        {
+            return Ok(peers::refuse_connection(path, &failure).map(Either::Right));
+        }
         let work = Work::of(&request);
         let may_serve = self.shared.borrow().leaders.may_serve(work, Instant::now());
         let mut request = match self.local.as_ref().filter(|_| may_serve) {
@@ -272,10 +316,14 @@ impl Client {
             },
             None => request.map(Either::Left),
         };
-        http_handler::seen_gateways::forward_address(request.headers_mut(), self.from.ip());
+        http_handler::seen_gateways::forward_address(request.headers_mut(), from);
         let is_subscription = subscriptions::is_endless(&request);
         while let Some((leader, mut sender)) = self.hold(work, |it| self.probe(it)).await {
-            request = match sender.try_send_request(as_http2(request, leader)?).await {
+            if rule_for_remote.is_some() && leader.has_tls {
+                plaintext::mark_remote(request.headers_mut());
+            }
+            let sending = sender.try_send_request(as_http2(request, leader.address)?);
+            request = match sending.await {
                 Ok(response) if is_subscription && response.status().is_success() => {
                     let relay = |body| subscriptions::until_drain(body, self.shared.clone());
                     return Ok(response.map(relay).map(Either::Right));
@@ -291,14 +339,14 @@ impl Client {
     }
 
     /// Returns a connection on which the leader has just answered.
-    async fn probe(&self, leader: SocketAddr) -> io::Result<(SocketAddr, Sender)> {
+    async fn probe(&self, leader: Target) -> io::Result<(Target, Sender)> {
         // It is taken out, so that a probe that fails or times out discards it.
         let mut upstream = self.upstream.lock().await;
         let mut sender = match upstream.take().filter(|(to, _)| *to == leader) {
             Some((_, sender)) => sender,
             None => self.handshake(leader).await?,
         };
-        let probe = Request::get(format!("http://{leader}{HEALTH_PATH}"))
+        let probe = Request::get(format!("http://{}{HEALTH_PATH}", leader.address))
             .body(Either::Right(Full::default()))
             .map_err(io::Error::other)?;
         let answered = sender.send_request(probe).await;
@@ -316,9 +364,10 @@ impl Client {
         }
     }
 
-    async fn handshake(&self, leader: SocketAddr) -> io::Result<Sender> {
-        let executor = self.while_running(leader);
-        let handshake = http2::handshake(executor, TokioIo::new(connect(leader).await?));
+    async fn handshake(&self, leader: Target) -> io::Result<Sender> {
+        let executor = self.while_running(leader.address);
+        let io = connect_http2(leader, self.replicas.as_deref()).await?;
+        let handshake = http2::handshake(executor, TokioIo::new(io));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection);
         Ok(sender)
@@ -370,11 +419,6 @@ pub fn readiness(local: Option<&dyn Local>, problem: Option<&str>) -> Response<B
         return http_handler::text(StatusCode::SERVICE_UNAVAILABLE, message);
     }
     http_handler::text(StatusCode::OK, "ready\n")
-}
-
-async fn connect(leader: SocketAddr) -> io::Result<TcpStream> {
-    let socket = TcpStream::connect(leader).await?;
-    socket.set_nodelay(true).map(|()| socket)
 }
 
 /// Gives a request the absolute URI that HTTP/2 needs, with the host that its caller named.

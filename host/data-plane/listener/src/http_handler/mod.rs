@@ -133,6 +133,7 @@ impl HttpHandler {
                 if let Some(ip) = seen_gateways::take_address(request.headers_mut(), remote.ip()) {
                     request.extensions_mut().insert(ip);
                 }
+                peers::restrict_forwarded(&mut request);
                 if dismissed.as_ref().is_some_and(|it| it.contains(remote)) {
                     LastRequest::mark(&mut request);
                 }

@@ -1,11 +1,11 @@
 //! The TLS identity of a request's connection, and the routes between sidecars.
 
 use super::{Body, HttpHandler, json, refused};
+use crate::plaintext;
 use crate::tls::Connection;
 use futures_util::future::BoxFuture;
 use http::{Extensions, HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
-use kgents_codecs::ingress::{HEALTH_PATH, READY_PATH};
 use kgents_exchange::Peer;
 use kgents_types::audit::Reason;
 use kgents_types::{Failure, FailureKind};
@@ -13,10 +13,6 @@ use std::sync::Arc;
 
 /// The path prefix of [`Routes`].
 pub const SIDECAR_PREFIX: &str = "/v1/sidecar/";
-/// The signed trust bundle, which a sidecar needs before it can verify TLS.
-pub const TRUST_PATH: &str = "/v1/sidecar/trust";
-/// The requests of standby replicas, which are encrypted without TLS.
-pub const STANDBY_PATH: &str = "/v1/sidecar/standby";
 
 /// Serves the paths below [`SIDECAR_PREFIX`].
 pub trait Routes: Send + Sync {
@@ -61,6 +57,17 @@ pub fn failed(failure: &Failure) -> Response<Body> {
     response
 }
 
+/// Applies this replica's rule for plain HTTP to a request that another replica has forwarded.
+pub(super) fn restrict_forwarded<B>(request: &mut Request<B>) {
+    if let Connection::Replica { requires_tls } = *connection(request.extensions())
+        && plaintext::take_remote_mark(request.headers_mut())
+        && requires_tls
+    {
+        let restricted = Arc::new(Connection::Restricted);
+        request.extensions_mut().insert(restricted);
+    }
+}
+
 /// Returns a refusal if the connection lacks required TLS, or its certificate is expired or
 /// revoked.
 pub(super) fn refusal(
@@ -68,12 +75,7 @@ pub(super) fn refusal(
     request: &Request<Incoming>,
 ) -> Option<Response<Body>> {
     let failure = match connection(request.extensions()) {
-        Connection::Restricted
-            if ![HEALTH_PATH, READY_PATH, TRUST_PATH, STANDBY_PATH]
-                .contains(&request.uri().path()) =>
-        {
-            Failure::new(FailureKind::Denied, "this mesh requires TLS").hint("use https://")
-        }
+        Connection::Restricted => plaintext::refusal(request.uri().path())?,
         Connection::Mutual {
             agent,
             expires_ms,
@@ -101,13 +103,18 @@ pub(super) fn refusal(
         }
         _ => return None,
     };
-    let mut response = if request.uri().path().starts_with(SIDECAR_PREFIX) {
-        failed(&failure)
+    Some(refuse_connection(request.uri().path(), &failure))
+}
+
+/// Builds the last response of a connection that may not be used.
+pub(crate) fn refuse_connection(path: &str, failure: &Failure) -> Response<Body> {
+    let mut response = if path.starts_with(SIDECAR_PREFIX) {
+        failed(failure)
     } else {
-        refused(&failure)
+        refused(failure)
     };
     response
         .headers_mut()
         .insert(header::CONNECTION, HeaderValue::from_static("close"));
-    Some(response)
+    response
 }

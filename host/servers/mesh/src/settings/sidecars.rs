@@ -4,6 +4,7 @@ use super::cards;
 use crate::Failure;
 use kgents_admin::monitor::upkeep::Certificates;
 use kgents_config::Config;
+use kgents_listener::plaintext;
 use kgents_sidecar_api::{PemFiles, Settings};
 use kgents_types::error_chain;
 use std::net::SocketAddr;
@@ -63,7 +64,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             .as_ref()
             .map(path)
             .zip(mesh.tls.key.as_ref().map(path)),
-        requires_tls: mesh.tls.required,
+        plaintext: plaintext_rule(config, listen),
         trust: mesh.sidecars.trust.iter().map(path).collect(),
         spiffe_socket,
         svid_ttl,
@@ -89,6 +90,14 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             delegation: mesh.delegation.settings(),
         },
     })
+}
+
+/// Who may use plain HTTP at the listener with the address `listen`.
+pub(crate) const fn plaintext_rule(config: &Config, listen: SocketAddr) -> plaintext::Rule {
+    plaintext::Rule {
+        requires_tls: config.mesh.tls.is_required(),
+        listen: listen.ip(),
+    }
 }
 
 /// Reads the certificates and keys that `settings` name. An error names the setting.

@@ -73,6 +73,36 @@ fn a_new_leader_serves_while_the_calls_of_the_former_one_go_on() {
 
 #[test]
 #[ignore = "slow"]
+fn a_former_leader_and_a_stopping_standby_serve_metrics_until_their_calls_end() {
+    let Some(mut replicas) = Replicas::with(PATIENT, "") else {
+        return;
+    };
+    let on_leader = hold(&replicas.ada(&replicas.leader), &replicas.agent);
+    hand_over(&mut replicas);
+    let standby = &replicas.standbys[1];
+    let on_standby = hold(&replicas.ada(standby), &replicas.agent);
+    standby.terminate();
+    until("the standby to stop listening", || {
+        let probe = standby.anonymous_client().request("GET", "/healthz");
+        probe.try_send().err()
+    });
+    for replica in [&replicas.leader, standby] {
+        let admin = Client::new(replica.admin_url(), None);
+        let metrics = admin.get("/metrics").text();
+        assert_has(&metrics, "\nkgents_leader 0");
+        assert!(!metrics.contains("kgents_status_"), "{metrics}");
+        assert_eq!(admin.get("/readyz").status, 503);
+    }
+    for call in [on_leader, on_standby] {
+        replicas.agent.release();
+        call.join().unwrap().unwrap();
+    }
+    assert_exits(&mut replicas.leader);
+    assert_exits(&mut replicas.standbys[1]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn calls_outlast_two_handovers_and_the_stop_of_all_replicas() {
     let Some(mut replicas) = Replicas::with(PATIENT, "") else {
         return;

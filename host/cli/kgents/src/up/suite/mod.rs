@@ -56,7 +56,7 @@ impl Suite {
     /// # Errors
     /// If `--listen` is in use, or the mesh has TLS settings.
     pub fn prepare(config: &Config, args: &UpArgs) -> anyhow::Result<Self> {
-        if config.mesh.tls.required || config.mesh.tls.certificate.is_some() {
+        if config.mesh.tls.is_required() {
             let message = "the gateway serves only plain HTTP, but mesh.yaml sets `tls`";
             let hint = "start without --spin, or remove that key and end TLS at a proxy";
             return Err(Failure::new(Exit::Failed, "SUITE", message)

@@ -20,7 +20,7 @@ pub(super) struct Step {
     pub affected: fn(&Facts<'_>) -> Vec<String>,
 }
 
-pub(super) const STEPS: [Step; 14] = [
+pub(super) const STEPS: [Step; 15] = [
     Step {
         title: "A user's `forbid` applies through agents",
         advice: "to stop only her direct calls, add `unless { context has via }`",
@@ -115,6 +115,17 @@ pub(super) const STEPS: [Step; 14] = [
         title: "London and Zurich are not in the EU",
         advice: "move EU data to a region in the EU, or rename a region that is in it",
         affected: misleading_regions,
+    },
+    Step {
+        title: "A listener with a certificate refuses plain HTTP from other machines",
+        advice: "move their clients, proxies and gateways, and `public_url`, to `https`",
+        affected: |facts| {
+            let tls = &facts.config.mesh.tls;
+            setting(
+                "tls.certificate",
+                tls.certificate.is_some() && !tls.required,
+            )
+        },
     },
 ];
 
