@@ -96,6 +96,32 @@ fn a_crash_right_after_the_answer_loses_no_class_subject_cap_or_spending() {
 
 #[test]
 #[ignore = "slow"]
+fn a_chain_outlasts_a_start_at_which_its_subjects_key_cannot_be_read() {
+    let mut mesh = start("");
+    let [planner, _home] = ["planner", "home"].map(|it| Relay::join(&mesh, it));
+    let ada = mesh.client_of("ada").with("x-kgents-subject", SUBJECT);
+    let first = ada.say("/agents/planner", "task");
+    let subject = event(&mesh, &first)["spec"]["processing"]["subject"].clone();
+    let name = kgents_audit::subjects::Subjects::file_name(SUBJECT);
+    let file = mesh.data().join("subjects").join(name);
+    let key = std::fs::read(&file).unwrap();
+    mesh.kill();
+    std::fs::write(&file, "damaged").unwrap();
+    mesh.up();
+
+    let agent = planner.client(&planner.baggage(0));
+    assert_eq!(say(&agent, "home", "sent"), "UNAVAILABLE");
+    std::fs::write(&file, key).unwrap();
+    let call = until("the chain to work again", || {
+        Some(agent.say("/agents/home", "sent")).filter(|call| outcome(call) == "sent")
+    });
+    let recorded = event(&mesh, &call);
+    assert_eq!(recorded["spec"]["processing"]["subject"], subject);
+    assert_eq!(recorded["metadata"]["chain"]["onBehalfOf"]["name"], "ada");
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_erasure_takes_the_subject_from_an_open_task_and_leaves_its_class_and_cap() {
     let mut mesh = start("");
     let [planner, _home, _abroad] = ["planner", "home", "abroad"].map(|it| Relay::join(&mesh, it));

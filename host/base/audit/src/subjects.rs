@@ -38,7 +38,7 @@ struct Cache {
 pub struct SubjectKey(hmac::Key);
 
 /// A subject's id, encrypted with the subject's key. It cannot be read after an erasure.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct SealedSubject {
     /// The name of the key's file.
     key: String,

@@ -3,14 +3,18 @@
 //! The rows are a checkpoint of what the audit records carry. A data subject is only in its row,
 //! encrypted with the subject's key, because nothing in the log can be erased. An ended chain that
 //! comes back does no harm, since its agent is asked about the task before it is used.
+//!
+//! A subject's key can be unreadable for a while. A stored chain then keeps its row, and a start loads
+//! it with [`UNREAD_SUBJECT`]. A new chain is marked as unstored, so its task is not acknowledged.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 
 use kgents_audit::subjects::{SealedSubject, Subjects};
 use kgents_ports::delegation::{
-    AccountRecord, CallRecord, ChainEffects, ERASED_SUBJECT, OpenCalls, Restorer, is_cancellation,
+    AccountRecord, CallRecord, ChainEffects, ERASED_SUBJECT, OpenCalls, Restorer, Token,
+    UNREAD_SUBJECT, is_cancellation,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -43,6 +47,15 @@ pub struct Chains {
     subjects: Subjects,
     /// The cancellations that have a row. Held during a write, so that rows are written in order.
     cancellations: Mutex<BTreeSet<String>>,
+    /// The subject in each row, so that writing the row again needs no key.
+    stored_subjects: Mutex<HashMap<Token, StoredSubject>>,
+}
+
+#[derive(Clone)]
+struct StoredSubject {
+    /// [`UNREAD_SUBJECT`] until `sealed` has been opened.
+    id: String,
+    sealed: SealedSubject,
 }
 
 impl Chains {
@@ -56,6 +69,7 @@ impl Chains {
             store,
             subjects,
             cancellations: Mutex::default(),
+            stored_subjects: Mutex::default(),
         })
     }
 
@@ -102,16 +116,59 @@ impl Chains {
             Row::Plain(call) => (call, Vec::new(), None),
         };
         if let Some((sealed, origin)) = subject.zip(call.hop.callers.first_mut()) {
-            let subject = self.subjects.open(&sealed).map_err(io::Error::other)?;
-            *origin = origin
-                .clone()
-                .about(subject.as_deref().unwrap_or(ERASED_SUBJECT));
+            let id = self.open_subject(&sealed).unwrap_or_else(|error| {
+                tracing::error!(%error, "a chain's calls are refused until its subject's key can be read");
+                UNREAD_SUBJECT.to_owned()
+            });
+            *origin = origin.clone().about(&id);
+            let stored = StoredSubject { id, sealed };
+            self.stored_subjects.lock().insert(call.token, stored);
         }
         Ok(ChainEffects {
             call: Some(Box::new(call)),
             accounts,
             ..ChainEffects::default()
         })
+    }
+
+    fn open_subject(&self, sealed: &SealedSubject) -> Result<String, kgents_audit::Error> {
+        let id = self.subjects.open(sealed)?;
+        Ok(id.unwrap_or_else(|| ERASED_SUBJECT.to_owned()))
+    }
+
+    /// Gives the loaded chains their subjects, if those keys can be read by now. Blocks.
+    fn open_unread_subjects(&self) {
+        let mut stored_subjects = self.stored_subjects.lock();
+        stored_subjects.retain(|token, stored| {
+            let Some(call) = self.calls.get(*token) else {
+                return false;
+            };
+            if stored.id == UNREAD_SUBJECT
+                && let Ok(id) = self.open_subject(&stored.sealed)
+            {
+                self.calls.replace_subject(&call, UNREAD_SUBJECT, &id);
+                stored.id = id;
+            }
+            true
+        });
+    }
+
+    /// Encrypts the subject of a call; `None` if it was erased.
+    fn seal_subject(&self, token: Token, id: &str) -> io::Result<Option<SealedSubject>> {
+        let mut stored_subjects = self.stored_subjects.lock();
+        if let Some(stored) = stored_subjects.get(&token).filter(|stored| stored.id == id) {
+            return Ok(Some(stored.sealed.clone()));
+        }
+        stored_subjects.remove(&token);
+        if id == ERASED_SUBJECT {
+            return Ok(None);
+        }
+        let sealed = self.subjects.seal(id).map_err(io::Error::other)?;
+        if let Some(sealed) = sealed.clone() {
+            let id = id.to_owned();
+            stored_subjects.insert(token, StoredSubject { id, sealed });
+        }
+        Ok(sealed)
     }
 
     fn encode(&self, mut call: CallRecord) -> io::Result<Vec<u8>> {
@@ -121,8 +178,8 @@ impl Chains {
         let sealing = call
             .hop
             .subject()
-            .map(|subject| self.subjects.seal(subject));
-        let subject = sealing.transpose().map_err(io::Error::other)?;
+            .map(|subject| self.seal_subject(call.token, subject));
+        let subject = sealing.transpose()?;
         // Only an erased subject has no key.
         let is_erased = matches!(subject, Some(None));
         for caller in &mut call.hop.callers {
@@ -151,6 +208,7 @@ impl Chains {
     /// # Errors
     /// If the store fails.
     pub fn erase(&self, subject: &str, now_ms: u64) -> Result<(), Error> {
+        self.open_unread_subjects();
         self.calls.forget_subject(subject);
         self.save(now_ms)
     }
@@ -158,6 +216,7 @@ impl Chains {
     /// Writes what has changed, and forgets old stops. After a failure the next call retries. Blocks.
     pub(crate) fn save(&self, now_ms: u64) -> Result<(), Error> {
         let mut cancellations = self.cancellations.lock();
+        self.open_unread_subjects();
         let changes = self.calls.take_changes();
         let expired = self.calls.expired_stops(now_ms);
         let tokens: Vec<_> = changes.iter().map(|(token, _)| *token).collect();
@@ -181,12 +240,17 @@ impl Chains {
             .collect();
         for (token, record) in changes {
             let row = record.map(|record| self.encode(record)).transpose();
-            if let Err(error) = &row {
-                tracing::error!(%error, "cannot store a chain; retrying");
-                self.calls.restore_changes(std::iter::once(token));
+            if let Some(call) = self.calls.get(token) {
+                if let (Err(error), false) = (&row, call.is_unstored()) {
+                    tracing::error!(%error, "cannot store a chain; retrying");
+                }
+                call.set_unstored(row.is_err());
             }
-            // After an error the earlier row is deleted, since it may lack a later restriction.
-            rows.push((format!("{TASK}{}", token.text()), row.unwrap_or_default()));
+            match row {
+                Ok(row) => rows.push((format!("{TASK}{}", token.text()), row)),
+                // The earlier row stays. A message that would restrict it further is refused.
+                Err(_) => self.calls.restore_changes(std::iter::once(token)),
+            }
         }
         if !rows.is_empty() {
             let written = self.store.change_chains(&rows);
@@ -233,43 +297,4 @@ fn stop_rows(calls: &OpenCalls, name: &str, at_ms: Option<u64>) -> [(String, Opt
 }
 
 #[cfg(test)]
-mod tests {
-    use kgents_ports::delegation::{Callee, Flags, Hop};
-    use kgents_ports::principal::Principal;
-    use kgents_storage_api::{Documents, MemoryStore};
-
-    use super::*;
-
-    #[test]
-    fn a_chain_is_stored_once_its_subjects_key_can_be_read_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Arc::new(Store::open(&folder.path().join("state.redb")).unwrap());
-        let keys = Arc::new(MemoryStore::default());
-        let subjects = Subjects::of(Documents::new(Arc::clone(&keys) as _));
-        subjects.get_or_create("customer").unwrap();
-        let chains = Chains::new(Arc::clone(&store), subjects.clone()).unwrap();
-        let user = Principal::anonymous("mesh.local").about("customer");
-        let token = chains.calls.issue(Flags::default());
-        chains.calls.keep(CallRecord {
-            token,
-            hop: Hop::default().made_by(user, "event".into()),
-            callee: Callee {
-                name: "planner".to_owned(),
-                namespace: None,
-                is_remote: false,
-            },
-            opened_ms: 0,
-            task: Some("task".to_owned()),
-        });
-
-        keys.fail_reads(true);
-        chains.save(0).unwrap();
-        keys.fail_reads(false);
-        chains.save(0).unwrap();
-
-        let restarted = Chains::new(store, subjects).unwrap();
-        restarted.load().unwrap();
-        let call = restarted.calls.get(token).unwrap();
-        assert_eq!(call.hop.subject(), Some("customer"));
-    }
-}
+mod tests;

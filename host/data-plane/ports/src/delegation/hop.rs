@@ -146,6 +146,12 @@ impl Hop {
         self.callers.iter().find_map(Principal::subject)
     }
 
+    /// Whether any caller has this data subject.
+    pub fn has_subject(&self, subject: &str) -> bool {
+        let mut subjects = self.callers.iter().filter_map(Principal::subject);
+        subjects.any(|own| own == subject)
+    }
+
     /// The data classes and the subject that its callers have declared.
     pub fn declarations(&self) -> Declarations {
         let classes = self.callers.iter().flat_map(Principal::data_classes);

@@ -38,7 +38,7 @@ pub use open_call::{CallGuard, CallRecord, Callee, OpenCall};
 pub use open_calls::OpenCalls;
 pub use stops::{cancellation_key, is_cancellation};
 pub use token::{Flags, Token};
-pub use updates::ERASED_SUBJECT;
+pub use updates::{ERASED_SUBJECT, UNREAD_SUBJECT};
 pub use user_token::UserToken;
 
 use std::sync::Arc;

@@ -77,6 +77,8 @@ struct State {
     checked_ms: u64,
     /// Whether the last check of its task failed for lack of the user's token.
     is_unchecked: bool,
+    /// Whether the last attempt to store it failed for lack of its data subject's key.
+    is_unstored: bool,
     /// The original caller's token, if there is a newer one than the hop's.
     user_token: Option<UserToken>,
     /// The hop, if its restrictions have changed.
@@ -184,6 +186,16 @@ impl OpenCall {
     /// Whether the last check of its task has failed for lack of the user's token.
     pub fn is_unchecked(&self) -> bool {
         self.state.lock().is_unchecked
+    }
+
+    /// Notes whether storing it has failed for lack of its data subject's key.
+    pub fn set_unstored(&self, is_unstored: bool) {
+        self.state.lock().is_unstored = is_unstored;
+    }
+
+    /// Whether the last attempt to store it failed for lack of its data subject's key.
+    pub fn is_unstored(&self) -> bool {
+        self.state.lock().is_unstored
     }
 
     /// Marks it as waiting for approval.

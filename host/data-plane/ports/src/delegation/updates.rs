@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use super::{Hop, OpenCalls, UserToken};
+use super::{Hop, OpenCall, OpenCalls, UserToken};
 use crate::principal::Principal;
 
 /// The data subject of a chain whose own was erased. The chain keeps the handling of personal data.
 pub const ERASED_SUBJECT: &str = "(erased)";
+/// The data subject of a stored chain, until the subject's key can be read. The chain's calls are refused
+/// meanwhile. No caller can declare it, because it has a control character.
+pub const UNREAD_SUBJECT: &str = "\0unread";
 
 impl OpenCalls {
     /// Has the calls of `user`'s request use this token of theirs, if it is newer.
@@ -39,27 +42,25 @@ impl OpenCalls {
     /// Removes a data subject's id from all chains.
     pub fn forget_subject(&self, subject: &str) {
         for call in self.all() {
-            let hop = call.current_hop();
-            if hop.callers.iter().any(|it| it.subject() == Some(subject)) {
-                let forget = |caller: &Principal| {
-                    if caller.subject() == Some(subject) {
-                        caller.clone().about(ERASED_SUBJECT)
-                    } else {
-                        caller.clone()
-                    }
-                };
-                let callers = hop.callers.iter().map(forget).collect();
-                self.set_hop(
-                    &call,
-                    Hop {
-                        callers,
-                        ..Hop::clone(&hop)
-                    },
-                );
-            }
+            self.replace_subject(&call, subject, ERASED_SUBJECT);
         }
         self.ended
             .retain(|_, ended| ended.declarations.subject.as_deref() != Some(subject));
+    }
+
+    /// Gives the callers of `call` that have the data subject `old` the subject `new`.
+    pub fn replace_subject(&self, call: &OpenCall, old: &str, new: &str) {
+        let hop = call.current_hop();
+        if !hop.has_subject(old) {
+            return;
+        }
+        let mut hop = Hop::clone(&hop);
+        for caller in &mut hop.callers {
+            if caller.subject() == Some(old) {
+                *caller = caller.clone().about(new);
+            }
+        }
+        self.set_hop(call, hop);
     }
 }
 

@@ -8,6 +8,7 @@ use kgents_codecs::card::declarations::{
 };
 use kgents_directory::Agent;
 use kgents_ports::Audit;
+use kgents_ports::delegation::UNREAD_SUBJECT;
 use kgents_ports::principal::Principal;
 use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, SUBJECT_HEADER, is_label};
 
@@ -100,6 +101,12 @@ impl Exchange {
     }
 }
 
+/// The failure of a call whose data subject's key cannot be read.
+pub(crate) fn unreadable_subject_key() -> Failure {
+    let message = "cannot open the key of the data subject";
+    Failure::new(FailureKind::Unavailable, message).hint("try again; the mesh's log has the cause")
+}
+
 /// Pseudonymizes the event with the data subject's key. A sidecar has no such keys, so it
 /// records no hash of the input.
 pub(crate) async fn note_subject(
@@ -110,15 +117,16 @@ pub(crate) async fn note_subject(
     call: &Call,
 ) -> Result<(), Failure> {
     audit_context.action.input_hash = audit.input_hash(&[]);
+    let hop = audit_context.trace.hop.as_ref();
+    if hop.is_some_and(|hop| hop.has_subject(UNREAD_SUBJECT)) {
+        return Err(unreadable_subject_key());
+    }
     if let Some(subjects) = control.subjects().cloned() {
         let subject = subject.trim().to_owned();
         let key = kgents_ports::blocking(move || {
             subjects.get_or_create(&subject).map_err(|error| {
                 tracing::error!(%error, "cannot open the key of a data subject");
-                Failure::new(
-                    FailureKind::Unavailable,
-                    "cannot open the key of the data subject",
-                )
+                unreadable_subject_key()
             })
         });
         let key = key.await?;

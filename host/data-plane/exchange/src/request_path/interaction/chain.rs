@@ -5,6 +5,7 @@ use kgents_types::Failure;
 use std::sync::Arc;
 
 use crate::request_path::Interaction;
+use crate::request_path::arrival::declared::unreadable_subject_key;
 
 impl Interaction {
     /// Keeps the token that the agent gets valid, if one was issued.
@@ -44,28 +45,36 @@ impl Interaction {
         let is_needed = self.open_call.as_ref().is_some_and(|guard| {
             (is_stream || guard.call.hop.subject().is_some()) && guard.call.task().is_some()
         });
-        if is_needed {
-            self.exchange.audit.chains_durable().await
-        } else {
-            Ok(())
+        if !is_needed {
+            return Ok(());
         }
+        self.exchange.audit.chains_durable().await?;
+        if self.open_call.iter().any(|guard| guard.call.is_unstored()) {
+            return Err(unreadable_subject_key());
+        }
+        Ok(())
     }
 
     /// Has a message's restrictions apply to the task that it continues, before the agent gets it.
     pub(crate) async fn restrict_task(&self, task: &str) -> Result<(), Failure> {
         let calls = &self.exchange.delegation.calls;
-        let open = self.open_call.as_ref();
-        if open.is_some_and(|guard| {
-            calls.restrict_task(&guard.call.callee.name, task, &guard.call.hop)
-        }) {
-            self.exchange
-                .audit
-                .chains_durable()
-                .await
-                .map_err(Failure::undelivered)
-        } else {
-            Ok(())
+        let Some(guard) = &self.open_call else {
+            return Ok(());
+        };
+        let agent = &guard.call.callee.name;
+        let is_unstored = || {
+            let earlier = calls.all_of_task(agent, task);
+            earlier.iter().any(|call| call.is_unstored())
+        };
+        if !calls.restrict_task(agent, task, &guard.call.hop) && !is_unstored() {
+            return Ok(());
         }
+        let storing = self.exchange.audit.chains_durable();
+        storing.await.map_err(Failure::undelivered)?;
+        if is_unstored() {
+            return Err(unreadable_subject_key().undelivered());
+        }
+        Ok(())
     }
 
     /// Ends the agent's token and settles the request's cap. Returns the tokens to charge.
