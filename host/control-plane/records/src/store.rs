@@ -79,6 +79,9 @@ pub struct LedgerCheckpoint {
     /// Set by a leader that hands over: the caps of each open call, the outermost first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<Vec<Vec<kgents_ports::delegation::AccountRecord>>>,
+    /// The caps under which a former leader's calls may still run, in the same form.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inherited_caps: Vec<Vec<kgents_ports::delegation::AccountRecord>>,
 }
 
 /// The journal's state for one standby replica.

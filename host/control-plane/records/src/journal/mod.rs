@@ -164,7 +164,8 @@ impl Journal {
         state.ledger.configure(budgets, now_ms);
         let mut restorer = chains.load()?;
         let follows_handover = checkpoint.handover.is_some() && position == log.records();
-        for accounts in checkpoint.handover.into_iter().flatten() {
+        let handed_over = checkpoint.handover.into_iter().flatten();
+        for accounts in handed_over.chain(checkpoint.inherited_caps) {
             let effects = ChainEffects {
                 accounts,
                 ..ChainEffects::default()
@@ -182,7 +183,14 @@ impl Journal {
         state.ledger.configure(budgets, now_ms);
         // Checkpoint now. The charge for interrupted calls has no audit record, so the next start
         // would otherwise repeat it in a later budget window.
-        let write = |()| store.write_checkpoint(&state.snapshot(position), &tasks.fresh());
+        let write = |()| {
+            let checkpoint = LedgerCheckpoint {
+                // No former leader has announced its calls yet.
+                inherited_caps: state.caps.all(),
+                ..state.snapshot(position, &chains.calls)
+            };
+            store.write_checkpoint(&checkpoint, &tasks.fresh())
+        };
         if is_interrupted && let Err(error) = chains.save(now_ms).and_then(write) {
             tracing::warn!(code = error.code(), %error, "cannot store the ledger");
         }
@@ -357,7 +365,7 @@ impl Journal {
                 return Ok(0);
             }
             (
-                state.snapshot(checkpointed),
+                state.snapshot(checkpointed, self.calls()),
                 last,
                 state.standbys.positions.clone(),
             )

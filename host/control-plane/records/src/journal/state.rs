@@ -11,7 +11,7 @@ use kgents_budget::lease::{Advance, Arrears};
 use kgents_budget::{Entry, Ledger, ModelUsage};
 use kgents_ports::LogPosition;
 use kgents_ports::Reservation;
-use kgents_ports::delegation::{AccountRecord, InheritedCaps, Restorer};
+use kgents_ports::delegation::{AccountRecord, InheritedCaps, OpenCalls, Restorer};
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 use smol_str::SmolStr;
@@ -93,7 +93,7 @@ impl JournalState {
     }
 
     /// Returns a checkpoint. Its position is `stored` if no record was appended or replayed.
-    pub fn snapshot(&self, stored: u64) -> LedgerCheckpoint {
+    pub fn snapshot(&self, stored: u64, calls: &OpenCalls) -> LedgerCheckpoint {
         LedgerCheckpoint {
             position: self.last.map_or(stored, |last| last.next().index()),
             ledger: self.ledger.clone(),
@@ -102,6 +102,10 @@ impl JournalState {
             advances: self.advances.clone(),
             standbys: self.standbys.accounts.clone(),
             handover: self.handover.clone(),
+            inherited_caps: match self.handover {
+                Some(_) => Vec::new(),
+                None => self.caps.needed(calls),
+            },
         }
     }
 

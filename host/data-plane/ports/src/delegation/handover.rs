@@ -34,28 +34,22 @@ impl OpenCalls {
 pub struct ReportedCaps(HashMap<u64, AccountRecord>);
 
 impl ReportedCaps {
-    /// Returns the caps of each open call, to be stored for the next leader. Until a former leader
-    /// has announced its calls, they may need any of the `inherited` caps, so those are stored too.
-    /// So is each cap that it has named since, because a call is announced after its intent.
+    /// Returns the caps of each open call and the `inherited` ones that are still needed, to be stored
+    /// for the next leader.
     pub fn hand_over(
         &mut self,
         calls: &OpenCalls,
         inherited: &InheritedCaps,
     ) -> Vec<Vec<AccountRecord>> {
         // Read before the calls, so that an announcement in between is not missed.
-        let is_complete = calls.is_complete();
-        let inherited = inherited
-            .accounts
-            .iter()
-            .filter(|(id, _)| !is_complete || inherited.named.contains(id))
-            .map(|(_, account)| Arc::clone(account));
+        let inherited = inherited.needed(calls);
         let calls = calls.all();
         let accounts = calls
             .iter()
             .filter_map(|it| it.current_hop().account.clone());
         let mut caps: Vec<_> = accounts
-            .chain(inherited)
             .map(|account| account.records())
+            .chain(inherited)
             .collect();
         for record in caps.iter_mut().flatten() {
             *record = *self.0.entry(record.id).or_insert(*record);
@@ -104,6 +98,23 @@ impl From<Restorer<'_>> for InheritedCaps {
 }
 
 impl InheritedCaps {
+    /// The caps under which a former leader's calls may still run, each after its parents. Until that
+    /// leader has announced its calls, they may need any. Each cap that it has named is needed too,
+    /// because a call is announced after its intent.
+    pub fn needed(&self, calls: &OpenCalls) -> Vec<Vec<AccountRecord>> {
+        if !calls.is_complete() {
+            return self.all();
+        }
+        let named = self.named.iter().filter_map(|id| self.accounts.get(id));
+        named.map(|account| account.records()).collect()
+    }
+
+    /// All caps, each after its parents.
+    pub fn all(&self) -> Vec<Vec<AccountRecord>> {
+        let accounts = self.accounts.values();
+        accounts.map(|account| account.records()).collect()
+    }
+
     /// The innermost account of these reported caps. `None` if a killed leader took the spending
     /// of one of them with it.
     pub fn find(&mut self, reported: &[AccountRecord]) -> Option<Arc<Account>> {

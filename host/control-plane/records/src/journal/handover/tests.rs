@@ -6,7 +6,7 @@ use kgents_audit::subjects::Subjects;
 use kgents_audit::{Config, FsDisk, Keys, Log};
 use kgents_ports::Audit as _;
 use kgents_ports::clock::SystemClock;
-use kgents_ports::delegation::{Amount, Callee, ChainEffects, Flags, Hop};
+use kgents_ports::delegation::{Amount, CallGuard, Callee, ChainEffects, Flags, Hop};
 use kgents_ports::successor::Subscription;
 
 use super::*;
@@ -114,13 +114,10 @@ fn used(leader: &Journal, announced: &[AccountRecord]) -> Option<Amount> {
     leader.inherited_cap(announced).map(|cap| cap.used())
 }
 
-#[tokio::test]
-async fn a_leader_passes_on_the_caps_of_calls_that_were_never_announced_to_it() {
-    let storage = Storage::new();
-    let cap = cap();
-    let first = storage.lead();
+/// Opens a call under `cap` that has no task.
+fn open_call(journal: &Journal, cap: &Arc<Account>) -> CallGuard {
     let hop = Hop {
-        account: Some(Arc::clone(&cap)),
+        account: Some(Arc::clone(cap)),
         ..Hop::default()
     };
     let callee = Callee {
@@ -128,8 +125,36 @@ async fn a_leader_passes_on_the_caps_of_calls_that_were_never_announced_to_it() 
         namespace: None,
         is_remote: false,
     };
-    let calls = first.calls();
-    let _call = calls.open(calls.issue(Flags::default()), Arc::new(hop), callee, 0);
+    let calls = journal.calls();
+    calls.open(calls.issue(Flags::default()), Arc::new(hop), callee, 0)
+}
+
+#[tokio::test]
+async fn inherited_caps_outlast_a_leader_that_is_killed_after_a_checkpoint() {
+    for is_announced in [false, true] {
+        let storage = Storage::new();
+        let cap = cap();
+        let first = storage.lead();
+        let _call = open_call(&first, &cap);
+        hand_over(&first, "first", &cap).await;
+        let announced = first.reported_caps(&cap);
+        let second = storage.lead();
+        second.calls().set_complete(is_announced);
+        if is_announced {
+            second.inherited_cap(&announced).unwrap();
+        }
+        intend(&second, &Account::new(tokens(1), None));
+        assert_eq!(second.write_checkpoint().await.unwrap(), 1);
+        assert_eq!(used(&storage.lead(), &announced), Some(tokens(60)));
+    }
+}
+
+#[tokio::test]
+async fn a_leader_passes_on_the_caps_of_calls_that_were_never_announced_to_it() {
+    let storage = Storage::new();
+    let cap = cap();
+    let first = storage.lead();
+    let _call = open_call(&first, &cap);
     hand_over(&first, "first", &cap).await;
     let second = storage.lead();
     second.calls().set_complete(false);
