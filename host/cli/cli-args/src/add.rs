@@ -94,7 +94,8 @@ impl AddArgs {
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     /// The agent's name in this mesh
-    pub name: Label,
+    #[arg(value_parser = crate::sidecar::identity_name)]
+    pub name: String,
     /// Keep its grants, keys, sidecars, pins, approvals, tasks and feedback for the next agent of this name
     #[arg(long)]
     pub keep_access: bool,

@@ -70,7 +70,8 @@ pub enum IdentityCommand {
     },
 }
 
-fn identity_name(text: &str) -> Result<String, ValueError> {
+/// Parses an agent's name, or a pod's `ACCOUNT.NAMESPACE`.
+pub(crate) fn identity_name(text: &str) -> Result<String, ValueError> {
     let mut labels = text.split('.').map(str::parse::<Label>);
     labels.try_for_each(|label| label.map(drop))?;
     Ok(text.to_owned())

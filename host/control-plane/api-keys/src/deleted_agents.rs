@@ -19,8 +19,12 @@ pub(crate) fn check(is_deleted: &IsDeleted, svid: &str, home: &str) -> Result<()
     let name = agent.name();
     let card = name.rsplit_once('.').map_or(name, |(card, _)| card);
     let message = format!("the agent `{name}` was removed from the mesh: its card was deleted");
-    Err(Failure::new(FailureKind::Unauthenticated, message).hint(format!(
+    let mut hint = format!(
         "restore the card; or run `kgents agents remove {card} --keep-access` if it should call \
          without one"
-    )))
+    );
+    if card != name {
+        hint = format!("{hint} (after an earlier `agents remove`, name it `{name}`)");
+    }
+    Err(Failure::new(FailureKind::Unauthenticated, message).hint(hint))
 }

@@ -343,6 +343,9 @@ impl Registry {
             tracing::debug!(agent = name, revision, is_new, "installed an agent's card");
             // A failure is logged. The reservation of a registered name has no effect.
             let _ = self.unreserve(name);
+            if let Some(agent) = self.directory().agent(name) {
+                let _ = self.unreserve(&agent.qualified_name());
+            }
         }
         Ok((revision, created))
     }

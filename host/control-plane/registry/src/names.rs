@@ -3,6 +3,9 @@
 //! The same agent may return at any time, and its credentials are refused until then. Another one
 //! gets the name only after [`Registry::release_name`], whose caller ends the removed agent's access
 //! first.
+//!
+//! Kubernetes keeps issuing tokens to the pods of a released name, so no revocation ends their access.
+//! Their identity, `NAME.NAMESPACE`, is therefore reserved in turn, until that namespace has the card again.
 
 use crate::{Entry, Registry, unavailable};
 use kgents_codecs::card::Card;
@@ -114,6 +117,9 @@ impl Registry {
             Some((name, namespace)) => (name, Some(namespace)),
             None => (caller, None),
         };
+        if self.is_removed_pod(caller) {
+            return true;
+        }
         let Some(reservation) = self.reservation(name) else {
             return false;
         };
@@ -124,6 +130,36 @@ impl Registry {
         let has_mistake = reservation.file.is_some()
             && self.names.refused_cards.lock().get(name) == reservation.file.as_ref();
         is_own && !has_mistake && !reservation.is_passed_on
+    }
+
+    /// Whether `identity` is the `NAME.NAMESPACE` of an agent whose access was ended, and whose card has
+    /// not returned.
+    pub fn is_removed_pod(&self, identity: &str) -> bool {
+        let Some((name, namespace)) = identity.rsplit_once('.') else {
+            return false;
+        };
+        let has_returned = || {
+            let directory = self.directory();
+            let agent = directory.agent(name);
+            agent.is_some_and(|agent| agent.origin.namespace() == Some(namespace))
+        };
+        let is_reserved = self.names.reserved.lock().contains_key(identity);
+        is_reserved && !has_returned()
+    }
+
+    /// Refuses the pods of the AgentCard that `name` is reserved for, also after the name's release.
+    /// [`Self::release_name`] with their identity ends that. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store fails.
+    pub fn remove_pods(&self, name: &str) -> Result<(), Failure> {
+        let _changing = self.changing.lock();
+        let Some(reservation) = self.reservation(name).filter(|it| !it.is_passed_on) else {
+            return Ok(());
+        };
+        let identity = reservation.namespace.as_ref();
+        let identity = identity.map(|namespace| format!("{name}.{namespace}"));
+        identity.map_or(Ok(()), |identity| self.reserve(&identity, reservation))
     }
 
     /// Records the mesh folder's cards that are refused for a mistake: each agent's name and file.

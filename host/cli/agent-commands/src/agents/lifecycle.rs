@@ -47,7 +47,7 @@ pub async fn restart(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<
 
 pub async fn remove(args: &RemoveArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
     // The mesh responds once every grant is out of force.
-    let name = args.name.get();
+    let name = args.name.as_str();
     let client = mesh.with_long_timeout();
     let request = Retirement {
         keep_access: args.keep_access,

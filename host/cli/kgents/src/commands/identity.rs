@@ -111,7 +111,7 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
 fn describe_revocation(agent: &str) -> String {
     if agent.contains('.') {
         format!(
-            "revoked the ServiceAccount tokens and SVIDs of `{agent}`; its sidecars stop within seconds"
+            "revoked the ServiceAccount tokens and SVIDs of `{agent}`; its sidecars stop within seconds. Kubernetes gives a running pod a new token, so delete the ServiceAccount too"
         )
     } else {
         format!(

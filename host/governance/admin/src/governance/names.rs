@@ -188,12 +188,32 @@ impl NameService {
         name: &str,
         request: Retirement,
     ) -> Result<EndedAccess, Failure> {
+        if self.handles.registry.is_removed_pod(name) {
+            return self.readmit_pods(name, &request).await;
+        }
         let caller = Some(principal);
         let access = self
             .revoke_reserved_identity(name, caller, &request)
             .await?;
         let rest = self.release_and_describe(principal, name, request).await?;
         Ok(joined(access, rest))
+    }
+
+    /// Lets the pods of a removed agent call without a card, if the request keeps their access.
+    async fn readmit_pods(
+        &self,
+        identity: &str,
+        request: &Retirement,
+    ) -> Result<EndedAccess, Failure> {
+        let mut access = EndedAccess::default();
+        if request.keep_access {
+            let registry = Arc::clone(&self.handles.registry);
+            let name = identity.to_owned();
+            blocking(move || registry.release_name(&name, None)).await?;
+            let note = format!("the pods of `{identity}` can call again, with a new token");
+            access.notes.push(note);
+        }
+        Ok(access)
     }
 
     /// Ends the identity of the agent that a name is reserved for, by the rule of [`Self::withdraw`].
@@ -275,6 +295,9 @@ impl NameService {
         let handles = Arc::clone(&self.handles);
         let name = name.to_owned();
         blocking(move || {
+            if !request.keep_access {
+                handles.registry.remove_pods(&name)?;
+            }
             handles.registry.release_name(&name, request.to_namespace)?;
             handles
                 .folder
