@@ -176,6 +176,14 @@ http{{ if include "kgents.requiresTls" . }}s{{ end }}://kgents.{{ include "kgent
 {{- $_ := set $defaults "delegation" (dict "enforce" true) -}}
 {{- end -}}
 {{- $mesh := merge $fixed (deepCopy .Values.mesh) $defaults -}}
+{{- /* In Helm, null removes a value. kgents refuses a decider's key without one. */ -}}
+{{- if kindIs "map" $mesh.deciders -}}
+{{- range $name, $source := $mesh.deciders -}}
+{{- if kindIs "invalid" $source }}{{ $_ := unset $mesh.deciders $name }}{{ end -}}
+{{- end -}}
+{{- else if kindIs "invalid" $mesh.deciders -}}
+{{- $_ := unset $mesh "deciders" -}}
+{{- end -}}
 {{- include "kgents.checkMeshFile" $mesh -}}
 {{- /* JSON keeps large integers, which YAML would write with an exponent. */ -}}
 {{ toPrettyJson $mesh }}

@@ -146,7 +146,7 @@ fn an_unusable_file_is_refused_by_name_and_the_active_decider_stays_also_after_a
 #[test]
 fn no_mistake_in_mesh_yaml_lifts_a_replacement() {
     let agent = Agent::start();
-    let mesh = start(&agent);
+    let mut mesh = start(&agent);
     let wasm = components::policy(&mesh);
     configure(&mesh, "policy", &wasm);
     until_running(&mesh, "policy", Some(&wasm));
@@ -162,12 +162,22 @@ fn no_mistake_in_mesh_yaml_lifts_a_replacement() {
     assert!(rows(&mesh, "deciders").is_empty());
     assert!(!allows(&mesh, "eve"));
 
-    // As by `render >mesh.yaml`. The mesh has seen the empty file once it asks for a restart.
-    save(&mesh, "mesh.yaml", b"");
-    until("the reload", || {
-        mesh.log().contains("restart the mesh").then_some(())
-    });
+    set_key(&mesh, Some("policy: "));
+    let row = until("the missing value", || rows(&mesh, "deciders").pop());
+    assert_has(row["warning"].to_string(), "`deciders.policy` is invalid");
     assert!(!allows(&mesh, "eve"));
+
+    // As by a failed `render >mesh.yaml`.
+    save(&mesh, "mesh.yaml", b"");
+    for _ in 0..2 {
+        until("the empty file", || {
+            let warning = rows(&mesh, "deciders").pop()?["warning"].to_string();
+            warning.contains("mesh.yaml is empty").then_some(())
+        });
+        assert!(!allows(&mesh, "eve"));
+        mesh.kill();
+        mesh.up();
+    }
     save(&mesh, "mesh.yaml", &good);
     until_running(&mesh, "policy", Some(&wasm));
     assert_has(change(&mesh, 1), &digest(&wasm));

@@ -59,6 +59,31 @@ fn a_standby_with_a_stale_folder_runs_the_leaders_decider_and_keeps_it_when_it_l
 }
 
 #[test]
+#[ignore = "slow"]
+fn an_empty_mesh_yaml_at_the_leader_lifts_no_replacement_at_a_failover() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let agent = Agent::start();
+    let [mut first, second] = [(); 2].map(|()| {
+        Mesh::with(Setup {
+            args: server.arguments(&server.url()),
+            ..setup()
+        })
+    });
+    first.json(&["agents", "add", &agent.card_url()]);
+    let wasm = components::policy(&first);
+    configure(&first, "policy", &wasm);
+    until_running(&first, "policy", Some(&wasm));
+
+    save(&first, "mesh.yaml", b"");
+    until("the empty file", || rows(&first, "deciders").pop());
+    first.kill();
+    until("the standby to lead", || leads(&second).then_some(()));
+    assert!(!allows(&second, "eve") && allows(&second, "ada"));
+}
+
+#[test]
 fn the_status_names_a_standby_that_does_not_run_the_leaders_decider_yet() {
     let Some(server) = Postgres::start() else {
         return;

@@ -3,6 +3,7 @@
 use std::path::{Component, Path};
 use std::str::FromStr;
 
+use kgents_config_yaml::{Mistake, Node, Value};
 use kgents_engine::checksummed::Digest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -84,6 +85,22 @@ pub struct Configured {
     pub source: ComponentSource,
     /// The contents of the file; empty for an OCI reference.
     pub wasm: Vec<u8>,
+}
+
+/// Finds the keys in and of `deciders` that have no value, as a template with an unset variable leaves
+/// them. Taking one for the built-in decider would lift a replacement.
+pub(crate) fn keys_without_value(mesh: &Node) -> Vec<Mistake> {
+    let Some(deciders) = mesh.get("deciders") else {
+        return Vec::new();
+    };
+    let each = DECIDERS.map(|(name, path)| (deciders.get(name), path));
+    let mistake = |(node, path): (Option<&Node>, &str)| {
+        let node = node.filter(|node| node.value == Value::Null)?;
+        let message = "has no value; give it one, or remove the key to use the built-in decider";
+        Some(Mistake::at(node, path, message))
+    };
+    let all = [(Some(deciders), "deciders")].into_iter().chain(each);
+    all.filter_map(mistake).collect()
 }
 
 impl DecidersFile {
@@ -270,6 +287,21 @@ mod tests {
             ("", "invalid"),
         ] {
             assert_eq!(kind(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_key_without_a_value_is_a_mistake() {
+        for (yaml, expected) in [
+            ("deciders: {policy: }", vec!["deciders.policy"]),
+            ("deciders:\n  health: null\n", vec!["deciders.health"]),
+            ("deciders:\n", vec!["deciders"]),
+            ("deciders: {}", vec![]),
+            ("deciders: {policy: deciders/policy.wasm}", vec![]),
+        ] {
+            let mistakes = keys_without_value(&Node::parse(yaml).unwrap());
+            let paths: Vec<_> = mistakes.iter().map(|mistake| &*mistake.path).collect();
+            assert_eq!(paths, expected, "{yaml}");
         }
     }
 

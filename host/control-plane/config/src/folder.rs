@@ -15,7 +15,7 @@ use crate::examples::examples_from_node;
 use crate::files::{FileError, bytes_of, each, each_valid, files, keep, placed, text_of};
 pub use crate::layout::*;
 use crate::mesh_file::MeshFile;
-use crate::read::{parse, resources};
+use crate::read::{parse, parse_node, resources};
 use crate::resources::Budget;
 use crate::secrets;
 use crate::templates;
@@ -25,7 +25,7 @@ pub use ambiguous::cards as ambiguous_cards;
 pub use budget_files::BudgetFiles;
 pub use budgets::read_budgets;
 pub use ignored::{ignored_files, may_be_ignored};
-use kgents_config_yaml::Mistake;
+use kgents_config_yaml::{Mistake, Node, Value};
 use kgents_routing::examples::ExampleFile;
 pub use partial::take_valid;
 pub use pheromones::read_pheromones;
@@ -195,7 +195,24 @@ pub fn built_in(operator: &str) -> Result<Content, Problems> {
 /// Reads mesh.yaml, or returns all its errors.
 pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileError>> {
     let file = mesh_file(dir).unwrap_or_else(|| MESH_FILE.into());
-    parse(&text_of(dir, &file)?).map_err(|found| placed(&file, found))
+    let read = |text: &str| {
+        let node = Node::parse(text).map_err(|mistake| vec![mistake])?;
+        let mut mistakes = crate::deciders::keys_without_value(&node);
+        match parse_node(node) {
+            Ok(mesh) if mistakes.is_empty() => return Ok(mesh),
+            parsed => mistakes.extend(parsed.err().into_iter().flatten()),
+        }
+        mistakes.sort_by_key(|mistake| mistake.line);
+        Err(mistakes)
+    };
+    read(&text_of(dir, &file)?).map_err(|found| placed(&file, found))
+}
+
+/// Whether mesh.yaml has nothing but comments and white space, as after a write that failed.
+pub fn is_mesh_empty(dir: &Path) -> bool {
+    let text = mesh_file(dir).and_then(|file| text_of(dir, &file).ok());
+    let node = text.and_then(|text| Node::parse(&text).ok());
+    node.is_some_and(|node| node.value == Value::Null)
 }
 
 /// Reads reflexes/*.yaml and *.wasm. An unreadable file does not affect the others; the call

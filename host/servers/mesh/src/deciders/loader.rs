@@ -26,9 +26,9 @@ use crate::Failure;
 /// How soon a replacement that is not in force is tried again. A registry or a disk that recovers
 /// changes no watched file.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
-/// How long an empty mesh.yaml counts as being written, as by `render >mesh.yaml`. Applying it at once
-/// would lift every replacement.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
+/// Why an empty mesh.yaml, as from a failed `render >mesh.yaml`, lifts no replacement.
+const EMPTY_MESH_FILE: &str =
+    "mesh.yaml is empty; to return to the built-in deciders, write `deciders: {}` in it";
 /// How often a standby reads which replacements are in force.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 
@@ -62,13 +62,8 @@ impl Folders {
         }
     }
 
-    fn is_being_written(&self) -> bool {
-        let dir = self.mesh_dir.as_deref();
-        let file = dir.and_then(|dir| dir.join(folder::mesh_file(dir)?).metadata().ok());
-        let emptied = file
-            .filter(|file| file.len() == 0)
-            .and_then(|file| file.modified().ok());
-        emptied.is_some_and(|at| at.elapsed().is_ok_and(|age| age < WRITE_TIME_MAX))
+    fn is_mesh_empty(&self) -> bool {
+        self.mesh_dir.as_deref().is_some_and(folder::is_mesh_empty)
     }
 
     fn read(&self, decider: &str, entry: &str) -> anyhow::Result<Option<Configured>> {
@@ -124,7 +119,12 @@ impl Loader {
         });
         for (decider, (name, entry)) in self.deciders.all().into_iter().zip(DECIDERS) {
             let configured = folders.read(name, entry);
-            let applied = configured.and_then(|wanted| self.apply(decider, wanted, &stored));
+            let applied = configured.and_then(|wanted| {
+                if wanted.is_none() && folders.is_mesh_empty() {
+                    return self.restore(decider, stored.get(name));
+                }
+                self.apply(decider, wanted, &stored)
+            });
             let Err(error) = applied else {
                 continue;
             };
@@ -137,6 +137,7 @@ impl Loader {
             self.restore(decider, earlier)?;
             self.note(name, Some(&error));
         }
+        self.note_if_empty(folders);
         self.store();
         Ok(())
     }
@@ -164,10 +165,6 @@ impl Loader {
             let reloading = spawn_blocking(move || {
                 let router = loader.deciders.router.replaceable();
                 let before = router.generation();
-                if folders.is_being_written() {
-                    tracing::debug!("mesh.yaml is empty; waiting for the rest of it");
-                    return false;
-                }
                 loader.reload(&folders);
                 if router.generation() != before {
                     router_switched();
@@ -181,7 +178,22 @@ impl Loader {
         }
     }
 
+    /// Returns whether replacements are in force beside an empty mesh.yaml, and has the status say so.
+    fn note_if_empty(&self, folders: &Folders) -> bool {
+        let is_empty = !self.in_force().is_empty() && folders.is_mesh_empty();
+        if is_empty {
+            let earlier = self.mistakes.lock().replace(EMPTY_MESH_FILE.to_owned());
+            if earlier.as_deref() != Some(EMPTY_MESH_FILE) {
+                tracing::warn!("keeping the replaced deciders, because {EMPTY_MESH_FILE}");
+            }
+        }
+        is_empty
+    }
+
     fn reload(&self, folders: &Folders) {
+        if self.note_if_empty(folders) {
+            return;
+        }
         let rules_dir = folders.rules_dir.as_deref();
         let mistakes = rules_dir.and_then(|dir| folder::read_mesh(dir).err());
         *self.mistakes.lock() = mistakes.as_deref().map(name_mistakes);
@@ -191,6 +203,10 @@ impl Loader {
         }
         let in_force = self.in_force();
         let configured = DECIDERS.map(|(name, entry)| folders.read(name, entry));
+        // It may have been emptied while it was read.
+        if self.note_if_empty(folders) {
+            return;
+        }
         let named: Vec<String> = configured
             .iter()
             .flatten()

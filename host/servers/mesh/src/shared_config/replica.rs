@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use kgents_config::deciders::DECIDERS;
 use kgents_config::files::name_mistakes;
 use kgents_config::merge::{Base, Sides};
 use kgents_config::snapshot::{File, Snapshot};
@@ -212,13 +213,25 @@ impl Replica {
     pub(super) fn scan(&mut self) {
         self.report = None;
         if let Some(dir) = &self.config.mesh_dir
-            && let Ok(read) = Snapshot::read(dir, &self.config.mesh)
+            && let Some(read) = self.read_folder(dir)
         {
             if self.folder.as_ref().map(Snapshot::digest) != Some(read.digest()) {
                 self.changed_ms = self.clock.now_ms();
             }
             self.folder = Some(read);
         }
+    }
+
+    /// An empty mesh.yaml removes no replacement of a decider.
+    fn read_folder(&self, dir: &Path) -> Option<Snapshot> {
+        let was_empty = folder::is_mesh_empty(dir);
+        let mut read = Snapshot::read(dir, &self.config.mesh).ok()?;
+        if was_empty || folder::is_mesh_empty(dir) {
+            for (_, entry) in DECIDERS {
+                read.take(entry, &self.stored.files);
+            }
+        }
+        Some(read)
     }
 
     /// Advances the base, and saves it.
