@@ -72,3 +72,21 @@ fn why_has_the_reviewer_and_the_comment_only_for_those_who_may_read_the_approval
     }
     assert_has(why(&shop.mesh.client_of("eve")), "is denied.");
 }
+
+#[test]
+fn statistics_count_a_held_call_that_a_reviewer_denies_also_after_a_restart() {
+    let mut shop = Shop::start("");
+    let message = data_message("refund", &large_refund("A-1"));
+    shop.ada.rpc("/agents/shop", "SendMessage", &message);
+    let id = shop.pending();
+    shop.crash();
+    shop.deny(&id);
+    let total = until("the denial in the statistics", || {
+        let total = shop.mesh.json(&["stats", "--user", "ada"])["total"].take();
+        (total["calls"] != 0).then_some(total)
+    });
+    assert_eq!([&total["calls"], &total["denials"]], [1, 1], "{total}");
+    let calls = shop.ada.get("/v1/calls?outcome=denied").json();
+    let event = calls["calls"][0]["event"].as_str().unwrap();
+    assert_has(shop.mesh.cli(&["why", event]).stdout, "is denied by `user/");
+}

@@ -317,6 +317,7 @@ impl Known {
                 ancestors: Vec::new(),
                 subject: None,
                 message: None,
+                denial_event: None,
             };
             let approval = match approvals.request(new, now_ms) {
                 // It stays hidden, and is requested once others are decided.
@@ -384,6 +385,7 @@ mod tests {
             ancestors: Vec::new(),
             subject: None,
             message: None,
+            denial_event: None,
         };
         let waiting = approvals.request(waiting, 0).unwrap().approval;
 

@@ -27,6 +27,7 @@ impl Record {
         self.key.clear();
         self.first_key.clear();
         self.subject = None;
+        self.denial_event = None;
         if let Some(message) = &mut self.message {
             let text = format!("approval `{}`: {ERASED}", self.approval.id);
             *message = HeldMessage {

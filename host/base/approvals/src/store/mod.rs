@@ -59,6 +59,8 @@ pub struct NewApproval {
     pub subject: Option<String>,
     /// The A2A message, whose caller waits in a task.
     pub message: Option<Call>,
+    /// The audit event that the call gets if a reviewer denies it.
+    pub denial_event: Option<Payload>,
 }
 
 /// The approval that a request belongs to.
@@ -100,6 +102,9 @@ struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     subject: Option<String>,
     message: Option<HeldMessage>,
+    /// Dropped when the approval is used, is withdrawn or expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    denial_event: Option<Payload>,
     is_announced: bool,
     updated_ms: u64,
     #[serde(skip)]
@@ -137,6 +142,9 @@ impl Record {
         self.approval.status = status;
         self.approval.arguments = None;
         self.updated_ms = now_ms;
+        if !matches!(status, Status::Approved | Status::Denied) {
+            self.denial_event = None;
+        }
         if let Some(message) = self.message.as_mut().filter(|_| status != Status::Approved) {
             message.call = None;
         }
@@ -221,6 +229,11 @@ impl Approvals {
     /// The A2A message of an approval.
     pub fn message(&self, id: &str) -> Option<HeldMessage> {
         self.records.read().get(id)?.message.clone()
+    }
+
+    /// The audit event for the denial of a call. An approval of an earlier release has none.
+    pub fn denial_event(&self, id: &str) -> Option<Payload> {
+        self.records.read().get(id)?.denial_event.clone()
     }
 
     /// Returns the pending, approved or denied approval with this key, or else creates one.
@@ -328,6 +341,7 @@ impl Approvals {
             ancestors: new.ancestors,
             subject: new.subject,
             message,
+            denial_event: new.denial_event,
             is_announced: false,
             updated_ms: now_ms,
             requests: 0,
@@ -581,6 +595,7 @@ mod tests {
             ancestors: Vec::new(),
             subject: None,
             message: None,
+            denial_event: None,
         };
         Ok(approvals.request(new, now_ms)?.approval)
     }

@@ -171,6 +171,10 @@ impl ApprovalService {
             has_changed,
             "decided an approval"
         );
+        if has_changed && status == Status::Denied {
+            let exchange = &self.context.exchange;
+            exchange.record_denied_call(&self.store, &call.id);
+        }
         let current = self.find(interaction, principal, &call.id)?;
         if !has_changed {
             let message = format!(

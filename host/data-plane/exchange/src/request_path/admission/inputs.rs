@@ -66,6 +66,7 @@ impl Exchange {
             approvals: self.control.approvals(),
             calls: &self.delegation.calls,
             clock: &*self.clock,
+            cluster: &self.cluster,
         }
     }
 

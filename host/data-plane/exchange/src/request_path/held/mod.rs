@@ -11,10 +11,13 @@ use crate::request_path::admission::approval::{Decided, Grant};
 use crate::request_path::admission::chain::issue_token;
 use crate::request_path::admission::items::Checked;
 use crate::request_path::{Done, Exchange, Interaction};
+use kgents_approvals::Approvals;
+use kgents_audit::{AgentAuditEvent, event_name, timestamp};
 use kgents_directory::Agent;
+use kgents_ports::Effects;
 use kgents_ports::principal::Principal;
 use kgents_types::audit::ActionType;
-use kgents_types::{Call, Failure, Operation, Target};
+use kgents_types::{Call, Failure, Operation, Payload, Target};
 use std::sync::Arc;
 use wait::Held;
 
@@ -72,6 +75,27 @@ impl Exchange {
         }
     }
 
+    /// Records the end of a held call that a reviewer has denied. Like an approved call, it gets an
+    /// event of its own, so every view counts it under its caller. The event is not durable yet.
+    pub fn record_denied_call(&self, approvals: &Approvals, id: &str) {
+        let stored = approvals.denial_event(id);
+        let parse = |event: Payload| serde_json::from_slice::<AgentAuditEvent>(event.as_bytes());
+        let Some(Ok(mut event)) = stored.map(parse) else {
+            return;
+        };
+        let now_ms = self.clock.now_ms();
+        let mut random = [0; 5];
+        self.random.fill(&mut random);
+        event.metadata.name = event_name(now_ms, random);
+        // The wait already stands for the event of a sidecar that relayed the call.
+        event.metadata.caller_event = None;
+        event.spec.timestamp = timestamp(now_ms);
+        event.spec.action.approval = Some(id.to_owned());
+        self.0.group_lists.shorten(&mut event, now_ms);
+        // The adapter logs a failure, and the reviewer's own event then fails too.
+        let _ = self.audit.conclude(event, Effects::default());
+    }
+
     async fn hold(
         &self,
         interaction: &mut Interaction,
@@ -83,6 +107,7 @@ impl Exchange {
         interaction.context.action.kind = ActionType::HoldCall;
         interaction.context.action.is_message = false;
         self.intend(interaction).await?;
+        interaction.reflex_state.reports.run();
         let items = &interaction.context.action.items;
         interaction.reauthorization.calls_agent(&call, agent, items);
         if !matches!(call.operation, Operation::Mcp(_)) {

@@ -93,7 +93,13 @@ impl Asker<'_> {
 
     /// Adds the decision about a held call, which came after its event and is not in its tree.
     fn add_decision(&self, call: &mut Call) -> Result<(), Failure> {
-        if call.ending != Ending::Held || call.approval.is_empty() || !call.decided_in.is_empty() {
+        if call.approval.is_empty() || !call.decided_in.is_empty() {
+            return Ok(());
+        }
+        if call.ending == Ending::Denied && call.message.is_empty() && !call.was_sent {
+            return self.add_denial(call);
+        }
+        if call.ending != Ending::Held {
             return Ok(());
         }
         let now_ms = self.handles.context.now_ms();
@@ -107,6 +113,16 @@ impl Asker<'_> {
             }
             // Nobody is to be told to approve it, or to wait for it.
             _ => call.approval.clear(),
+        }
+        Ok(())
+    }
+
+    /// Adds the reviewer's denial to the event that it has caused, which has no text.
+    fn add_denial(&self, call: &mut Call) -> Result<(), Failure> {
+        let now_ms = self.handles.context.now_ms();
+        let approval = self.handles.approvals.get(&call.approval, now_ms);
+        if let Some(approval) = approval.filter(|found| found.status == Status::Denied) {
+            call.message = sentence(&self.decision_text(&approval)?);
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use crate::request_path::{AuditContext, input};
 use crate::tools::Tool;
 use crate::tools::arguments::canonical;
 use kgents_approvals::{Approval, Approvals, Kind, NewApproval, REQUEST_BYTES_MAX, Status};
+use kgents_audit::DecisionOutcome;
 use kgents_directory::Agent;
 use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL, REPEAT_HELD_CALL};
 use kgents_ports::clock::Clock;
@@ -15,6 +16,7 @@ use kgents_ports::delegation::OpenCalls;
 use kgents_ports::ownership::caller;
 use kgents_ports::principal::Principal;
 use kgents_ports::{blocking, bug};
+use kgents_types::audit::Reason;
 use kgents_types::caller::display_path;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload};
 use serde_json::json;
@@ -61,6 +63,8 @@ pub(crate) struct Gate<'a> {
     /// Knows the stopped requests, whose approvals are withdrawn.
     pub calls: &'a Arc<OpenCalls>,
     pub clock: &'a dyn Clock,
+    /// This cluster's name.
+    pub cluster: &'a str,
 }
 
 impl Gate<'_> {
@@ -83,7 +87,10 @@ impl Gate<'_> {
             )
         })?;
         let tool = checked.tool.as_deref();
-        let (new, digest, state) = describe(self.calls, context, principal, agent, call, tool)?;
+        let (mut new, digest, state) = describe(self.calls, context, principal, agent, call, tool)?;
+        let reason = Reason::Failure(FailureKind::Denied);
+        let denial = context.outcome(self.cluster, DecisionOutcome::Denied, Some(reason));
+        new.denial_event = Some(Payload::of(&denial));
         let store = Arc::clone(&approvals);
         let now_ms = self.clock.now_ms();
         let calls = Arc::clone(self.calls);
@@ -195,6 +202,7 @@ fn describe(
         ancestors: binding::ancestors(calls, context, agent, call),
         subject: context.processing.subject.clone(),
         message,
+        denial_event: None,
     };
     Ok((new, digest, state))
 }
@@ -307,6 +315,7 @@ mod tests {
             approvals: approvals.cloned(),
             calls: &Arc::new(OpenCalls::new().unwrap()),
             clock: &SystemClock,
+            cluster: "local",
         };
         gate.check(&mut context, &ada(), &agent(), &call, &checked)
             .await
