@@ -2,7 +2,7 @@
 
 use kgents_tests::http::message;
 use kgents_tests::scripted::Scripted;
-use kgents_tests::{Agent, Answer, Mesh, Sidecar, until};
+use kgents_tests::{Agent, Answer, Client, Mesh, Postgres, Sidecar, until};
 use serde_json::{Value, json};
 
 use super::mcp_sessions::CART;
@@ -492,6 +492,81 @@ fn a_call_that_a_sidecar_relays_after_its_rules_is_redacted_once() {
     });
     let held = operator.get(&format!("/v1/approvals/{id}")).text();
     assert!(held.contains("see [REDACTED:pattern]"), "{held}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_call_that_is_relayed_or_approved_is_logged_and_counted_once() {
+    let hold = r#"@id("hold") @approval("needs a person")
+        forbid (principal, action == Action::"invoke", resource == Agent::"parrot");"#;
+    let report = "{ log: { level: warn, text: has-run } }, { count: { name: seen } }";
+    let pair = Pair::in_mesh(mesh_with([rule(
+        "report",
+        MESSAGES,
+        "request.text.contains('marked')",
+        report,
+    )]));
+    let logged = || {
+        let logs = [pair.planner.log(), pair.mesh.log(), pair.parrot.log()];
+        logs.map(|log| log.matches("has-run").count())
+    };
+    let client = pair.planner.client();
+    event_of(&client.say("/", "@echo marked"));
+    assert_eq!(logged(), [0, 1, 0]);
+
+    pair.mesh.write("policies/hold.cedar", hold);
+    let approval_of = |text: &str| {
+        let mut answer = pair.say(text).json();
+        answer["result"]["task"]["metadata"]["kgents.io/approval"].take()
+    };
+    until("the policy", || {
+        approval_of("hello").is_string().then_some(())
+    });
+    let id = approval_of("marked");
+    let id = id.as_str().unwrap();
+    assert_eq!(logged(), [0, 2, 0]);
+    pair.mesh.json(&["approvals", "approve", id]);
+    let task = json!({ "id": format!("{}{id}", kgents_types::APPROVAL_TASK_PREFIX) });
+    until("the approved message", || {
+        client.rpc("/agents/parrot", "GetTask", &task);
+        received(&pair.agent)
+            .contains(&"marked".to_owned())
+            .then_some(())
+    });
+    assert_eq!(logged(), [0, 2, 0]);
+    let metrics = Client::new(pair.mesh.admin_url(), None)
+        .get("/metrics")
+        .text();
+    assert!(
+        metrics.contains(r#"reflex="report",name="seen"} 2"#),
+        "{metrics}"
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_call_that_a_standby_forwards_after_its_rules_is_logged_once() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let log = "{ log: { level: warn, text: has-run } }";
+    let [leader, standby] = [(); 2].map(|()| {
+        let mut setup = setup("");
+        setup.args = server.arguments(&server.url());
+        setup.files.push(rule("report", MESSAGES, "true", log));
+        Mesh::with(setup)
+    });
+    let agent = Agent::named("plain");
+    leader.add(&agent);
+    let logged = || [&leader, &standby].map(|mesh| mesh.log().matches("has-run").count());
+    let client = standby.client();
+    until("a call that the standby serves", || {
+        client.say("/agents/plain", "hello");
+        (logged()[1] > 0).then_some(())
+    });
+    let [at_leader, at_standby] = logged();
+    event_of(&client.say("/agents/echo", "hello"));
+    assert_eq!(logged(), [at_leader + 1, at_standby]);
 }
 
 #[test]

@@ -50,6 +50,10 @@ pub struct Verdict {
     pub masks: Option<Arc<Masks>>,
     /// The entries for the audit event.
     pub matches: Vec<ReflexMatch>,
+    /// The `log` and `count` actions, which have not run yet.
+    pub reports: crate::Reports,
+    /// Whether a sidecar relays the call to the nucleus, which runs all its reflexes again.
+    pub is_relayed: bool,
 }
 
 impl From<RuleDenial> for Verdict {

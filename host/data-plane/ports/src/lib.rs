@@ -24,6 +24,7 @@ pub mod ownership;
 mod policy;
 pub mod primary;
 pub mod principal;
+mod reports;
 pub mod resilience;
 mod router;
 pub mod spans;
@@ -42,6 +43,7 @@ pub use interceptor::{
 };
 pub use item::{Annotations, DependsOn, Item};
 pub use policy::{Action, Policy, PolicyDecision, PolicyRequest, Resource};
+pub use reports::Reports;
 pub use router::{Route, RouteRequest, Router, Rule, rounded};
 pub use upstream::{
     Answer, CallContext, CallOrigin, DeliveryError, ServerStatus, SvidIssuer, Upstream,

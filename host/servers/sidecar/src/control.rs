@@ -101,6 +101,7 @@ impl Control {
         });
         exchange.intend(interaction).await?;
         debug!("relaying the operation to the nucleus");
+        interaction.cancel_reflex_reports();
         let reply_headers = OnceLock::new();
         let about = CallContext {
             trace: &interaction.context().trace,

@@ -156,7 +156,10 @@ impl Interceptor for Outbound {
         skill: Option<String>,
     ) -> Verdict {
         if self.direct(agent).is_none() {
-            return Verdict::default();
+            return Verdict {
+                is_relayed: true,
+                ..Verdict::default()
+            };
         }
         self.replica
             .rules

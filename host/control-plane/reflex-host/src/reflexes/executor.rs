@@ -19,7 +19,7 @@ use kgents_engine::reflexes::call::{Change, Reaction};
 use kgents_engine::reflexes::{self as wit, Action, Cause, LimitTarget, Manifest, Mode};
 use kgents_pheromone_store::Pheromones;
 use kgents_ports::lineage::Lineage;
-use kgents_ports::{Policy, PolicyRequest};
+use kgents_ports::{Policy, PolicyRequest, Reports};
 use kgents_registry::health::Health;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -57,6 +57,8 @@ pub(super) struct RequestDecision {
     /// apply to what it forwards.
     pub changes: Vec<Change>,
     pub matched: Matched,
+    /// Its `log` and `count` actions. They run when the decision is dropped, unless they are taken.
+    pub reports: Reports,
 }
 
 impl Refusal {
@@ -235,8 +237,20 @@ impl Executor {
                 Action::Mark(mark) => {
                     self.mark(reflex, manifest, activation.now, mark, &directory, &lineage);
                 }
-                Action::Log(line) => log(reflex, line),
-                Action::Count(count) => self.metrics.count(&reflex.name, &count.name, count.by),
+                Action::Log(line) => {
+                    let name = Arc::clone(&reflex.name);
+                    let line = line.clone();
+                    let span = tracing::Span::current();
+                    let write = move || span.in_scope(|| log(&name, &line));
+                    decision.reports.push(&reflex.name, write);
+                }
+                Action::Count(count) => {
+                    let name = Arc::clone(&reflex.name);
+                    let count = count.clone();
+                    let metrics = self.metrics.clone();
+                    let add = move || metrics.count(&name, &count.name, count.by);
+                    decision.reports.push(&reflex.name, add);
+                }
                 Action::Allow => decision.allows = true,
                 Action::Deny(reason) => decision.denies = Some(reason.clone()),
                 Action::Route(agent) => decision.route = Some(agent.clone()),
@@ -368,8 +382,7 @@ fn length(field: &str, nanoseconds: wit::Span) -> Result<Duration, Refusal> {
         })
 }
 
-fn log(reflex: &Deployed, line: &wit::Line) {
-    let reflex = &*reflex.name;
+fn log(reflex: &str, line: &wit::Line) {
     let text = line.text.as_str();
     match line.level {
         wit::Level::Debug => tracing::debug!(reflex, text, "reflex"),

@@ -304,7 +304,7 @@ impl Reflexes {
                 model: model.as_deref().or(intercepted.model),
                 ..*intercepted
             };
-            let (decision, changed) =
+            let (mut decision, changed) =
                 match self.run_rule(reflex, &version, &seen, &facts, &mut verdict.masks) {
                     Ok(Some(decided)) => decided,
                     Ok(None) => continue,
@@ -313,6 +313,7 @@ impl Reflexes {
                         refused => return Verdict { refused, ..verdict },
                     },
                 };
+            verdict.reports.append(&mut decision.reports);
             verdict
                 .matches
                 .extend(decision.matched.into_audit(manifest));

@@ -285,6 +285,11 @@ impl Exchange {
             Step::Intent.report(self.intend(interaction).await)?;
         }
 
+        // A call with an intent stays in this process. Any other reports when it ends.
+        if case.needs(Step::Intent) {
+            interaction.reflex_state.reports.run();
+        }
+
         self.begin_response_rules(interaction, principal, call.get());
         Ok(Admission::Admitted(Admitted {
             target,

@@ -6,8 +6,8 @@ use crate::request_path::{AuditContext, Refusal};
 use kgents_mcp::message_to_tool_call::named_tool;
 use kgents_ports::principal::Principal;
 use kgents_ports::{
-    Audit, Budget, Catalog, InterceptedCall, Interceptor, Masks, PolicyDecision, RouteOverride,
-    Rule, RuleDenial, Verdict, blocking,
+    Audit, Budget, Catalog, InterceptedCall, Interceptor, Masks, PolicyDecision, Reports,
+    RouteOverride, Rule, RuleDenial, Verdict, blocking,
 };
 use kgents_types::json::clip;
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
@@ -36,6 +36,8 @@ pub(crate) struct ReflexState {
     pub masks: Option<Arc<Masks>>,
     /// Whether this is the run of a call that has waited for approval.
     pub is_resumed: bool,
+    /// Their `log` and `count` actions, until it is certain that no other process runs them again.
+    pub reports: Reports,
 }
 
 impl Reflexes<'_> {
@@ -53,7 +55,7 @@ impl Reflexes<'_> {
             ..self.intercepted(context, state, principal, call)
         };
         let mut verdict = self.interceptor.run_pre_route_rules(&intercepted);
-        state.note_verdict(context, &mut verdict);
+        state.note_verdict(context, call, &mut verdict);
         let Some(denial) = verdict.refused else {
             return Ok(verdict);
         };
@@ -153,7 +155,7 @@ impl Reflexes<'_> {
         let mut verdict =
             self.interceptor
                 .run_post_route_rules(&intercepted, agent, skill.flatten());
-        state.note_verdict(context, &mut verdict);
+        state.note_verdict(context, call, &mut verdict);
         verdict.refused.map_or(Ok(verdict.changed), Err)
     }
 
@@ -183,9 +185,19 @@ impl Reflexes<'_> {
 impl ReflexState {
     /// Moves the matches of a verdict to the audit event. The event names an MCP request's item, and so
     /// must name it as the reflexes changed it.
-    fn note_verdict(&mut self, context: &mut AuditContext, verdict: &mut Verdict) {
+    fn note_verdict(&mut self, context: &mut AuditContext, call: &Call, verdict: &mut Verdict) {
         // An approved call was changed before it was held, and runs as the approver saw it.
         verdict.changed.take_if(|_| self.is_resumed);
+        let can_be_held = message_of(call).is_some() || matches!(call.operation, Operation::Mcp(_));
+        if self.is_resumed && can_be_held {
+            // It was logged and counted when it was held. Only a denial is new.
+            let denying = verdict.refused.as_ref().map(|denial| &*denial.reflex);
+            verdict.reports.cancel_except(denying);
+        }
+        self.reports.append(&mut verdict.reports);
+        if verdict.is_relayed {
+            self.reports.cancel();
+        }
         self.masks = verdict.masks.take();
         context.processing.reflexes.append(&mut verdict.matches);
         if let Some(call) = &verdict.changed
@@ -294,6 +306,36 @@ mod tests {
         };
         for result in check(verdict, None).await {
             assert_eq!(result.unwrap(), changed);
+        }
+    }
+
+    #[test]
+    fn a_call_reports_in_the_run_that_serves_or_denies_it() {
+        let relayed = Verdict {
+            is_relayed: true,
+            ..Verdict::default()
+        };
+        for (mut verdict, is_resumed, expected) in [
+            (Verdict::default(), false, vec!["other", "guard"]),
+            (denial(), false, vec!["other", "guard"]),
+            (relayed, false, vec![]),
+            (Verdict::default(), true, vec![]),
+            (denial(), true, vec!["guard"]),
+        ] {
+            let (sender, reported) = std::sync::mpsc::channel();
+            for reflex in ["other", "guard"] {
+                let sender = sender.clone();
+                let report = move || sender.send(reflex).unwrap();
+                verdict.reports.push(&reflex.into(), report);
+            }
+            let mut state = ReflexState {
+                is_resumed,
+                ..ReflexState::default()
+            };
+            let call = send(message());
+            state.note_verdict(&mut context(&call, &[ada()]), &call, &mut verdict);
+            state.reports.run();
+            assert_eq!(reported.try_iter().collect::<Vec<_>>(), expected);
         }
     }
 

@@ -290,9 +290,11 @@ impl Interaction {
             "settled a call"
         );
         if self.exchange.audit.is_handed_over() {
+            self.cancel_reflex_reports();
             self.exchange.metrics.active.dec();
             return Err(kgents_ports::stopping());
         }
+        self.reflex_state.reports.run();
         self.invoke_span
             .record("result.success", outcome == DecisionOutcome::Allowed);
         if let Some(tokens) = self.tokens {

@@ -17,6 +17,12 @@ impl Interaction {
         self.context.decision.judgement = decision.into();
     }
 
+    /// Cancels the `log` and `count` actions of its request reflexes, because the nucleus gets the call
+    /// and runs them again.
+    pub fn cancel_reflex_reports(&mut self) {
+        self.reflex_state.reports.cancel();
+    }
+
     /// Sets whether the caller may not know that the target exists.
     pub const fn set_hidden(&mut self, is_hidden: bool) {
         self.context.decision.is_hidden = is_hidden;
