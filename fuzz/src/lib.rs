@@ -47,7 +47,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every fuzz target.
-pub const TARGETS: [Target; 29] = [
+pub const TARGETS: [Target; 30] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -73,6 +73,7 @@ pub const TARGETS: [Target; 29] = [
     ("witness", clusters::witness),
     ("delegation", delegation::headers),
     ("content", content::events),
+    ("address", content::addresses),
     ("argument", arguments::text),
     ("conninfo", conninfo),
     ("caller", caller::name),

@@ -80,4 +80,5 @@ metadata: { name: mask-secrets }
 spec:
   trigger: { request: { calls: [models] } }
   then:
+    # An address gets a value back only at a host that its request pairs it with. `restore_at` lists further hosts.
     - redact: { detect: [secret, email], restore: true }

@@ -1597,6 +1597,12 @@ spec:
                           description: Gives each value a placeholder of its own,
                             and puts the value back in the model's answer.
                           type: boolean
+                        restore_at:
+                          description: 'With `restore`: the hosts that may get any
+                            value in a URL or a command. `*` matches any text.'
+                          items:
+                            type: string
+                          type: array
                         restore_in:
                           description: |-
                             With `restore`: put the original values back only in calls of these tools. `*` matches any

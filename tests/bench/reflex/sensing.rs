@@ -260,6 +260,7 @@ pub fn requests(settings: &Settings, times: usize) -> Result<Table> {
         is_skill_routed: false,
         budget: &*mesh.nucleus.exchange.budget,
         audit: &*mesh.nucleus.exchange.audit,
+        subject_pseudonym: None,
         masks: None,
     };
     let template = ReflexTemplate::open(&shipped("route-by-rule")?)?;

@@ -210,6 +210,22 @@ fn a_certificate_is_listed_unless_tls_was_already_required() {
 }
 
 #[test]
+fn a_rule_that_masks_model_calls_lists_the_steps_about_addresses_and_token_ids() {
+    let yaml = "providers: { p: { url: 'http://127.0.0.1:1/v1', models: [m] } }\n";
+    let rule = fs::read_to_string(root().join("reflexes/mask-secrets.yaml")).unwrap();
+    let listed = listed(&earlier_folder(
+        yaml,
+        &[("reflexes/mask-secrets.yaml", &rule)],
+    ));
+    for title in [
+        "An address gets a masked value only at its own host",
+        "Token IDs do not pass a rule on the text",
+    ] {
+        assert_eq!(listed[title], "reflexes/mask-secrets.yaml");
+    }
+}
+
+#[test]
 fn the_list_ends_once_this_release_has_run_that_folder() {
     let sales = budget("sales", "tokens: 1000");
     let files = [("budgets/sales.yaml", sales.as_str())];

@@ -39,7 +39,7 @@ fn seen(world: &World, client: &Client, path: &str, request: &Value) -> Vec<Valu
     messages.as_array().unwrap().clone()
 }
 
-fn masked(world: &World, client: &Client, text: &str) -> String {
+pub fn masked(world: &World, client: &Client, text: &str) -> String {
     let messages = seen(world, client, CHAT, &request(CHAT, &[text]));
     messages[0]["content"].as_str().unwrap().to_owned()
 }
@@ -117,7 +117,7 @@ fn stream(path: &str, texts: [&str; 2], tool: &str, random: &mut fastrand::Rng) 
 }
 
 /// Assembles the text and the arguments of a stream.
-fn assemble(answer: &Answer) -> [String; 2] {
+pub fn assemble(answer: &Answer) -> [String; 2] {
     let mut texts = <[String; 2]>::default();
     for line in answer.text().lines() {
         let event = line.strip_prefix("data: ").map(str::parse::<Value>);

@@ -1,5 +1,6 @@
 //! Reflexes that see and change the content of messages, tool calls and model calls.
 
+mod addresses;
 mod clients;
 mod combinations;
 mod cookbook;
@@ -12,10 +13,12 @@ mod paths;
 mod places;
 mod refused_tool;
 mod remembering;
+mod restarts;
 mod rules;
 mod secret;
 mod streams;
 mod tasks;
+mod token_input;
 mod upstream;
 
 use kgents_tests::{Answer, Client, Mesh, Setup, until, until_computed};

@@ -3,6 +3,7 @@
 
 mod erasures;
 mod keys;
+mod masked_values;
 mod removals;
 mod rotations;
 
@@ -136,6 +137,11 @@ impl Folders<'_> {
             self.keep_exported(exported, &mut kept, undone, times)?;
         }
         self.apply_tombstones(&mut kept, undone, times)?;
+        if let Err(why) = self.keep_masked_values(undone) {
+            let warning =
+                format!("values that rules have masked since the backup are forgotten: {why}");
+            undone.warnings.push(warning);
+        }
         let results = [
             ("erasures", self.count_possible_erasures(undone)),
             (

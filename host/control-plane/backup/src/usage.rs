@@ -44,15 +44,18 @@ impl Folders<'_> {
         ledgers
     }
 
+    /// Returns a folder with a copy of the data folder's state file. Opening repairs the file, and the data
+    /// folder must not change before the confirmation.
+    pub(crate) fn copy_present_state(&self) -> Outcome<tempfile::TempDir> {
+        let copy = tempfile::tempdir_in(self.backup)?;
+        fs::copy(self.present.join(STATE_FILE), copy.path().join(STATE_FILE))?;
+        Ok(copy)
+    }
+
     /// Without the data folder's checkpoint, the backup's leads to the same ledger if the trail
     /// continues it.
     fn present_usage(&self, continues_backup: bool) -> Outcome<LaterUsage> {
-        // Opening repairs the file, and the data folder must not change before the confirmation.
-        let from_copy = || {
-            let copy = tempfile::tempdir_in(self.backup)?;
-            fs::copy(self.present.join(STATE_FILE), copy.path().join(STATE_FILE))?;
-            checkpoint(copy.path())
-        };
+        let from_copy = || checkpoint(self.copy_present_state()?.path());
         let checkpoint = match from_copy() {
             Err(_) if continues_backup => checkpoint(self.backup)?,
             read => read.map_err(|why| format!("cannot read `{STATE_FILE}`: {why}"))?,

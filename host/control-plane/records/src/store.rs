@@ -1,5 +1,5 @@
 //! The tables of the nucleus: cards, task owners, a ledger checkpoint, pheromones, feedback, reflex
-//! state, API keys and push notification configs. They are in a redb file or in PostgreSQL.
+//! state, the hashes of masked values, API keys and push notification configs. They are in a redb file or in PostgreSQL.
 //! Embeddings are cached in a local file.
 //!
 //! Cards, pheromones and feedback are committed when they change. Task owners and the ledger
@@ -10,6 +10,7 @@ mod error;
 mod expiry;
 mod file;
 mod file_tables;
+mod masked_values;
 mod owners;
 mod scrub;
 mod vectors;
@@ -18,6 +19,7 @@ pub use error::Error;
 pub use expiry::Retention;
 pub use file_tables::FileTables;
 pub use kgents_storage_api::Rows;
+pub use masked_values::MaskHolder;
 pub use owners::TaskStore;
 
 use kgents_budget::Ledger;
@@ -43,12 +45,24 @@ const PHEROMONES: Table = Table("pheromones/1");
 const FEEDBACK: Table = Table("feedback/1");
 /// Key: reflex, NUL, group.
 const REFLEXES: Table = Table("reflexes/1");
+/// Key: caller, NUL, original caller, NUL, reflex, NUL, and a value's hash or nothing.
+const MASKED_VALUES: Table = Table("masked-values/1");
 const API_KEYS: Table = Table("api-keys/1");
 const CHAINS: Table = Table("chains/1");
 const META: Table = Table("meta/1");
 /// All tables of the store.
-pub const TABLES: [Table; 10] = [
-    CARDS, TASKS, CALLERS, PUSH, PHEROMONES, FEEDBACK, REFLEXES, API_KEYS, CHAINS, META,
+pub const TABLES: [Table; 11] = [
+    CARDS,
+    TASKS,
+    CALLERS,
+    PUSH,
+    PHEROMONES,
+    FEEDBACK,
+    REFLEXES,
+    MASKED_VALUES,
+    API_KEYS,
+    CHAINS,
+    META,
 ];
 
 /// A marker key. Its presence means that the embedding cache holds no text of deleted feedback.

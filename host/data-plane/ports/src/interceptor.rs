@@ -31,6 +31,8 @@ pub struct InterceptedCall<'a> {
     pub budget: &'a dyn Budget,
     /// Has the key from which the placeholders of masked values are derived.
     pub audit: &'a dyn Audit,
+    /// The pseudonym of the data subject that the request declares.
+    pub subject_pseudonym: Option<&'a str>,
     /// For response rules: the values that request rules have masked.
     pub masks: Option<&'a Arc<Masks>>,
 }
@@ -216,6 +218,12 @@ pub trait Interceptor: Send + Sync {
         call: &InterceptedCall<'_>,
         agent: Option<&str>,
     ) -> Option<Box<dyn ResponseRules>>;
+
+    /// Returns a future to await before a call with masked values is forwarded, unless their hashes are
+    /// already durable. Only the leader runs the rules that mask.
+    fn store_masked_values(&self) -> Option<BoxFuture<'_, Result<(), Failure>>> {
+        None
+    }
 
     /// Counts a request against the rate limits that rules have set.
     ///

@@ -38,6 +38,8 @@ enum Encoding {
     Key(usize),
     /// A string with the start of a `data:` URL, if any, and then these bytes in base64.
     Base64(String, Vec<u8>),
+    /// The same for this text in UTF-16, with the function that gives the bytes of a code unit.
+    Utf16(String, String, fn(u16) -> [u8; 2]),
 }
 
 /// A string, number or key that holds text.
@@ -166,6 +168,7 @@ impl Fields {
             && let Some(section) = Section::of(node, key, object.kind)
         {
             self.at.section = section;
+            self.at.call = node.span().start as u32;
         }
         for (key, value) in node.members() {
             let mut name = &*key.text();
@@ -208,6 +211,7 @@ impl Fields {
         };
         let text = match &encoding {
             Encoding::Base64(_, bytes) => same_length_text(bytes),
+            Encoding::Utf16(_, text, _) => text.clone(),
             _ => node.text().into_owned(),
         };
         let mut source = self.at.clone();
@@ -256,9 +260,12 @@ impl Fields {
         let Some(bytes) = decode_base64(digits) else {
             return self.add(node, Encoding::String, Place::Other, role);
         };
-        if is_text || std::str::from_utf8(&bytes).is_ok() {
-            let header = header.map(|header| format!("{header};base64,"));
-            let encoding = Encoding::Base64(header.unwrap_or_default(), bytes);
+        let header = header.map(|header| format!("{header};base64,"));
+        let header = header.unwrap_or_default();
+        if let Some(encoding) = utf16(&header, &bytes) {
+            self.add(node, encoding, Place::Data, role);
+        } else if is_text || std::str::from_utf8(&bytes).is_ok() {
+            let encoding = Encoding::Base64(header, bytes);
             let place = if is_json {
                 Place::Arguments
             } else {
@@ -295,6 +302,11 @@ impl Fields {
                 }
                 Encoding::Base64(header, bytes) => {
                     header.clone() + &STANDARD.encode(splice::apply_bytes(bytes, &edits))
+                }
+                Encoding::Utf16(header, text, bytes_of) => {
+                    let text = format!("\u{feff}{}", splice::apply(text, &edits));
+                    let bytes: Vec<_> = text.encode_utf16().flat_map(*bytes_of).collect();
+                    header.clone() + &STANDARD.encode(bytes)
                 }
             };
             splices.push(Splice::new(field.span.clone(), json::quote(&text)));
@@ -343,7 +355,7 @@ fn is_data_url(node: Node<'_>) -> bool {
 }
 
 /// Accepts both alphabets, line breaks and missing padding, as receivers do.
-fn decode_base64(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn decode_base64(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok().or_else(|| {
         let digits = text.bytes().filter_map(|byte| match byte {
             b'-' => Some(b'+'),
@@ -353,6 +365,23 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
         });
         STANDARD_NO_PAD.decode(digits.collect::<Vec<_>>()).ok()
     })
+}
+
+/// Decodes a file that begins with UTF-16's byte order mark, as those of Windows PowerShell do.
+fn utf16(header: &str, bytes: &[u8]) -> Option<Encoding> {
+    let (pairs, []) = bytes.as_chunks::<2>() else {
+        return None;
+    };
+    let (mark, pairs) = pairs.split_first()?;
+    let bytes_of: fn(u16) -> [u8; 2] = match mark {
+        [0xFF, 0xFE] => u16::to_le_bytes,
+        [0xFE, 0xFF] => u16::to_be_bytes,
+        _ => return None,
+    };
+    // Putting a unit's bytes in the file's order a second time undoes that order.
+    let unit = |pair: &[u8; 2]| u16::from_ne_bytes(bytes_of(u16::from_ne_bytes(*pair)));
+    let text = String::from_utf16(&pairs.iter().map(unit).collect::<Vec<_>>()).ok()?;
+    Some(Encoding::Utf16(header.to_owned(), text, bytes_of))
 }
 
 /// Replaces each byte that is not UTF-8 with `?`, so that offsets in the text fit the bytes.

@@ -2,8 +2,9 @@
 //! matches nothing itself. No I/O, no clock, no randomness.
 //!
 //! Reading order: `json` and `splice` (bytes); `places`, `source` and `field` (where the text is);
-//! `syntax` and `run` (what a rule sees); `request`, `tool` and `model`; `placeholder`, `escaping`,
-//! `reading`, `recall`, `wording` and `mask`; `channel`, `strand` and `response`.
+//! `syntax` and `run` (what a rule sees); `request`, `unreadable`, `tool` and `model`; `placeholder`,
+//! `escaping`, `reading`, `recall`, `wording` and `mask`; `channel`, `strand` and `response`; `address`,
+//! `pairing` and `restore`.
 //!
 //! Invariants:
 //! - Every string is scanned, unless `places` names it as protocol structure at its position, or
@@ -12,24 +13,28 @@
 //! - However a stream splits a text, a client assembles the result of the unstreamed text.
 //! - An edit that cannot be applied is an error. No error quotes content.
 
+mod address;
 mod channel;
 mod escaping;
 mod field;
 mod json;
 mod mask;
 mod model;
+mod pairing;
 pub mod placeholder;
 mod places;
 mod reading;
 mod recall;
 mod request;
 mod response;
+mod restore;
 mod run;
 mod source;
 mod splice;
 mod strand;
 mod syntax;
 mod tool;
+mod unreadable;
 mod wording;
 
 use kgents_types::{Failure, FailureKind};
@@ -39,8 +44,10 @@ pub use model::{cap_output, model, set_model};
 pub use recall::{Recall, Trace};
 pub use request::{newest_turn_text, redact_request, request_text};
 pub use response::{Delivery, Protocol, ResponseFilter, Scan};
+pub use restore::{Obstacle, Restorer, Unrestored};
 pub use source::{Section, Source};
 pub use tool::{ToolCall, set_argument, tool_call};
+pub use unreadable::check_readable;
 
 /// The author of a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +131,12 @@ pub enum Error {
     /// Masked values, or their starts, occur too often in one request.
     #[error("the content has too many occurrences of masked values")]
     TooManyValues,
+    /// A model call has token IDs, or their vectors, in place of text.
+    #[error(
+        "the input is token IDs or vectors, which rules cannot read; send text instead (in \
+         LangChain, set `check_embedding_ctx_length=False`)"
+    )]
+    TokenInput,
     /// A server could read another tool or other arguments than a rule does.
     #[error("the tool call has a duplicate or misspelled field, or a duplicate argument")]
     AmbiguousToolCall,
@@ -160,6 +173,10 @@ impl From<Error> for Failure {
             Error::TooManyTexts | Error::TooManyValues => {
                 (FailureKind::TooLarge, "split the data over several calls")
             }
+            Error::TokenInput => (
+                FailureKind::InvalidParams,
+                "turn off the client's tokenizer",
+            ),
             Error::AmbiguousToolCall => (
                 FailureKind::InvalidParams,
                 "specify each field once, with its exact name",

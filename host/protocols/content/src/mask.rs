@@ -11,6 +11,7 @@ use kgents_types::{Call, Operation};
 use self::occurrences::Search;
 use crate::escaping::{self, CONTEXT_BYTES, Escaping};
 use crate::json::Document;
+use crate::pairing::MaskedRequest;
 use crate::recall::{Recall, Trace};
 use crate::source::Section;
 use crate::{Error, Redaction, Text, placeholder, request};
@@ -34,6 +35,8 @@ pub struct Masking {
     pub category: Arc<str>,
     /// The tools that get the values back; all if `None`.
     pub restore_in: Option<Vec<String>>,
+    /// The hosts that get the values in addresses without a pairing, in lower case.
+    pub restore_at: Vec<String>,
 }
 
 /// One rule's masking of one caller's request.
@@ -44,7 +47,10 @@ pub struct Rule<'a> {
     pub recall: &'a Recall,
     /// The model that gets the request.
     pub model: &'a str,
-    /// Returns a value's keyed hash, which ends in hexadecimal digits.
+    /// The version of the rule.
+    pub version: &'a str,
+    /// Returns a value's keyed hash, which ends in hexadecimal digits. The key of `recall` is derived
+    /// from it too, so it must be the same for each request of the caller.
     pub hash: &'a dyn Fn(&str) -> String,
     /// Decides about remembered values.
     pub review: &'a dyn Review,
@@ -80,10 +86,12 @@ struct Value {
 }
 
 /// The masked values of one request, by their placeholders in lower case. `Debug` hides them.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq)]
 pub struct Masks {
     values: HashMap<String, Value>,
-    is_answer_json: bool,
+    /// One for each rule that has masked a value. They share the bytes of their bodies with the calls.
+    pub(crate) requests: Vec<MaskedRequest>,
+    pub(crate) is_answer_json: bool,
 }
 
 impl std::fmt::Debug for Masks {
@@ -104,13 +112,12 @@ impl Masks {
 
     /// Returns the text to put in place of a placeholder that follows `before` in this section of the
     /// answer.
-    #[must_use]
-    pub fn value(
+    pub(crate) fn value(
         &self,
         before: &str,
         placeholder: &str,
         section: &Section,
-    ) -> Option<(String, &Masking)> {
+    ) -> Option<(String, Arc<Masking>)> {
         let value = self.values.get(&placeholder::key(placeholder))?;
         let is_in_json = self.is_answer_json && *section == Section::Text;
         let escaping = match Escaping::after(before, CONTEXT_BYTES) {
@@ -122,7 +129,7 @@ impl Masks {
         if is_in_json && escaping::unescape(&text).is_none() {
             text = Escaping::Quoted.encode(&text);
         }
-        Some((text, &value.masking))
+        Some((text, Arc::clone(&value.masking)))
     }
 
     /// Masks the `matches` in a call's [`crate::request_text`] and the values that the rule remembers,
@@ -141,7 +148,12 @@ impl Masks {
         let found = without_placeholders(&text.text, found);
         let categories = found.iter().map(|(_, own)| Arc::clone(&own.category));
         let categories = categories.collect();
-        others.extend(self.add(&text, found, rule.hash)?);
+        let redactions = self.add(&text, found, rule.hash)?;
+        if !redactions.is_empty() {
+            others.extend_from_slice(&redactions);
+            let call = call.clone();
+            self.requests.push(MaskedRequest { call, redactions });
+        }
         let call = if others.is_empty() {
             None
         } else {

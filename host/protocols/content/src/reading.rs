@@ -3,6 +3,8 @@
 //! Encoders disagree on which characters they escape, so the spellings of a value cannot be listed.
 //! Each notation is undone in a reading of its own, because a value may itself contain `%41` or `\n`.
 
+mod encoded;
+
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -38,6 +40,9 @@ pub(crate) struct Reading<'a> {
     /// Pairs of an offset in `text` and the same place in `outer`, from which both run alike.
     anchors: Vec<(u32, u32)>,
     outer: Option<&'a Reading<'a>>,
+    /// Whether it is decoded from Base64 and hexadecimal. The anchors are then the starts and ends of the
+    /// runs of digits, and any part of a run stands for all of it.
+    is_decoded: bool,
 }
 
 impl Reading<'_> {
@@ -51,8 +56,12 @@ impl Reading<'_> {
             text: text.into(),
             anchors: Vec::new(),
             outer: None,
+            is_decoded: false,
         };
         visit(&whole)?;
+        if let Some(decoded) = whole.decoded() {
+            visit(&decoded)?;
+        }
         for (notation, nested) in NESTINGS {
             let Some(once) = whole.without(notation) else {
                 continue;
@@ -67,6 +76,17 @@ impl Reading<'_> {
 
     /// Returns the bytes of the original text that a range of this reading stands for.
     pub fn original(&self, range: Range<usize>) -> Range<usize> {
+        if self.is_decoded {
+            let anchors = &self.anchors;
+            let first = anchors.partition_point(|own| own.0 as usize <= range.start);
+            let last = anchors.partition_point(|own| (own.0 as usize) < range.end);
+            let outside = |index| {
+                anchors
+                    .get(index)
+                    .map_or(0, |own: &(u32, u32)| own.1 as usize)
+            };
+            return outside(first.saturating_sub(1))..outside(last);
+        }
         let outside = |offset: usize| {
             let passed = self.anchors.partition_point(|own| own.0 as usize <= offset);
             let anchor = self.anchors.get(passed.saturating_sub(1));
@@ -84,6 +104,26 @@ impl Reading<'_> {
         let neighbours = range.start.checked_sub(1).into_iter().chain([range.end]);
         let mut bytes = neighbours.filter_map(|offset| self.text.as_bytes().get(offset));
         !bytes.any(u8::is_ascii_alphanumeric)
+    }
+
+    /// Returns the texts that the runs of Base64 and hexadecimal digits encode, if there are any.
+    fn decoded(&self) -> Option<Reading<'_>> {
+        let mut text = String::new();
+        let mut anchors = Vec::new();
+        for (run, own) in encoded::texts(&self.text) {
+            if !text.is_empty() {
+                text.push('\0');
+            }
+            anchors.push((text.len() as u32, run.start as u32));
+            text.push_str(&own);
+            anchors.push((text.len() as u32, run.end as u32));
+        }
+        (!anchors.is_empty()).then(|| Reading {
+            text: text.into(),
+            anchors,
+            outer: Some(self),
+            is_decoded: true,
+        })
     }
 
     /// Returns the reading without a notation's escapes, if there are any.
@@ -115,6 +155,7 @@ impl Reading<'_> {
             text: text.into(),
             anchors,
             outer: Some(self),
+            is_decoded: false,
         })
     }
 }

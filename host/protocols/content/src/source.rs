@@ -27,6 +27,8 @@ pub struct Source {
     pub turn: u32,
     /// In a model request: the number of its message, from 1.
     pub message: u32,
+    /// Tells the tool calls of one document apart: the offset at which its section begins.
+    pub call: u32,
 }
 
 /// A section of a model's message.

@@ -39,6 +39,7 @@ impl Nucleus {
             admin.run_reflex_calls(),
             admin.watch_tasks(),
             self.reflexes.persist_memory_loop(),
+            self.reflexes.expire_masked_values_loop(),
             self.refresh_servers(),
             self.watch_tools(),
             self.refresh_cards(),

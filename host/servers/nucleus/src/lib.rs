@@ -255,6 +255,7 @@ impl Nucleus {
             metrics: reflex_metrics,
             history_config,
         }));
+        reflexes.load_masked_values()?;
         reflexes.start().map_err(Error::Reflexes)?;
         let notify = WebhookClient::new(settings.notify, settings.timeouts.connect);
         let push = Push::open(

@@ -46,6 +46,24 @@ fn released_rules_keep_their_versions() {
 }
 
 #[test]
+fn restore_at_takes_only_hosts_and_needs_restore() {
+    let hosts = |fields: &str| {
+        let text = include_str!("../../../../reflexes/mask-secrets.yaml");
+        let checked = check(&text.replace("restore: true", fields)).ok()?;
+        Some(checked.manifest.calls?.placeholders.remove(0).restore_at)
+    };
+    let listed = hosts("restore: true, restore_at: ['*.Acme.test', '[::1]']");
+    assert_eq!(listed.unwrap(), ["*.acme.test", "[::1]"]);
+    for fields in [
+        "restore_at: [localhost]",
+        "restore: true, restore_at: ['localhost:3000']",
+        "restore: true, restore_at: ['https://acme.test']",
+    ] {
+        assert_eq!(hosts(fields), None, "{fields}");
+    }
+}
+
+#[test]
 fn the_manifest_lists_the_inputs_that_a_rule_needs() {
     use Input::{Budget, Text, Tool, WholeResponse};
     let redact = "redact: { detect: [card] }";

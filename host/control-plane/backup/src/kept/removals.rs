@@ -114,8 +114,8 @@ impl Folders<'_> {
         Ok(())
     }
 
-    /// Deletes the removed agents, and adds the stops. Deletes the webhooks of removed users, and all of
-    /// each task in `webhooks`, since an event does not say which one was deleted.
+    /// Deletes the removed agents, and adds the stops. Deletes the masked values and webhooks of removed
+    /// users, and the webhooks of each task in `webhooks`, since an event does not say which one was deleted.
     fn change_tables(
         &self,
         kept: &KeptChanges,
@@ -165,6 +165,7 @@ impl Folders<'_> {
                 store.change_push(&key, None)?;
             }
         }
+        super::masked_values::delete_removed(&store, kept)?;
         let calls = OpenCalls::new()?;
         for request in &kept.requests_stopped {
             kgents_records::chains::stop(&store, &calls, request, now_ms)?;

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use kgents_storage_api::Tables;
 
-use super::{CHAINS, Error, FEEDBACK, META, PHEROMONES, PUSH, REFLEXES, Store, VECTORS_CLEAN};
+use super::{
+    CHAINS, Error, FEEDBACK, MASKED_VALUES, META, PHEROMONES, PUSH, REFLEXES, Store, VECTORS_CLEAN,
+};
 
 impl Store {
     /// Whether the embeddings may include those of deleted feedback.
@@ -44,7 +46,7 @@ impl Store {
     /// # Errors
     /// As [`Self::scrub`].
     pub fn delete_content(&self) -> Result<(), Error> {
-        for table in [PUSH, PHEROMONES, FEEDBACK, REFLEXES, CHAINS] {
+        for table in [PUSH, PHEROMONES, FEEDBACK, REFLEXES, MASKED_VALUES, CHAINS] {
             let rows = self.tables.scan(table, "")?.into_iter();
             self.commit(rows.map(|(key, _)| table.delete(key)))?;
         }
@@ -164,6 +166,9 @@ mod tests {
             .unwrap();
         store
             .change_chains(&[("c".into(), Some(b"{}".to_vec()))])
+            .unwrap();
+        store
+            .change_masked_values([("m", Some(&b"{}"[..]))])
             .unwrap();
         let before = sizes(&store);
         assert!(before.iter().all(|(_, rows)| *rows == 1), "{before:?}");

@@ -30,7 +30,7 @@ use kgents_ports::{
     InterceptedCall, Interceptor, LimitedCall, Masks, ResponseRules, RouteOverride, RuleDenial,
     Throttled, Verdict,
 };
-use kgents_types::{Call, Operation, Target};
+use kgents_types::{Call, Failure, FailureKind, Operation, Target, error_chain};
 use std::sync::Arc;
 
 /// History, and a rule without `calls` that cannot deny, get at most this much of a request's text,
@@ -229,6 +229,28 @@ impl Interceptor for Reflexes {
         }))
     }
 
+    fn store_masked_values(
+        &self,
+    ) -> Option<futures_util::future::BoxFuture<'_, Result<(), Failure>>> {
+        if self.masked_values.is_saved() {
+            return None;
+        }
+        let values = Arc::clone(&self.masked_values);
+        Some(Box::pin(kgents_ports::blocking(move || {
+            values.save().map_err(|error| {
+                let cause = error_chain(&error);
+                tracing::error!(
+                    code = error.code(),
+                    cause,
+                    "cannot store the hashes of masked values"
+                );
+                let message = "cannot store which values were masked, so the call was not sent";
+                Failure::new(FailureKind::Unavailable, message)
+                    .hint("try again; if it fails again, check the mesh's disk or database")
+            })
+        })))
+    }
+
     /// Fails with [`Throttled`] and a retry delay if a rate limit set by a reflex is exhausted.
     fn check_rate_limit(&self, call: LimitedCall<'_>, caller: &Principal) -> Result<(), Throttled> {
         self.executor
@@ -392,6 +414,10 @@ impl Reflexes {
         };
         let mut input = CallInput::new(calls, seen, &facts.request, facts.is_server, now)?;
         if calls.reads(Input::Text) {
+            let guards = [ReflexAction::Deny, ReflexAction::Redact];
+            if guards.iter().any(|action| manifest.may.contains(action)) {
+                kgents_content::check_readable(seen.call)?;
+            }
             input.set_text(match calls.skips {
                 Some(Skipped::EarlierTurns) => kgents_content::newest_turn_text(seen.call)?,
                 _ => kgents_content::request_text(seen.call)?,
@@ -423,6 +449,7 @@ impl Reflexes {
                 rerun: &rerun,
                 has_fired,
                 text: &input.call.text,
+                now_ms: now.wall_ms,
             };
             sized(input.call.content_bytes(), || {
                 call_rule::apply(manifest, seen, changes, masks)

@@ -16,6 +16,7 @@ mod inbox;
 mod interceptor;
 mod limits;
 mod loading;
+mod masked_values;
 mod masking;
 mod matched;
 mod memory;
@@ -40,6 +41,7 @@ mod supervisor;
 mod unloaded;
 mod version;
 mod views;
+mod write_buffer;
 
 pub use deferral::only_routes;
 pub use deploy::{DEPLOYED_MAX, Deployment, Error};
@@ -63,13 +65,14 @@ use executor::Executor;
 use history_record::HealthRecord;
 use inbox::{Event, Inbox};
 use kgents_pheromone_store::Pheromones;
-use kgents_ports::Policy;
 use kgents_ports::clock::Clock;
+use kgents_ports::{Interceptor as _, Policy};
 use kgents_records::store;
 use kgents_records::store::Store;
 use kgents_registry::Registry;
 use kgents_registry::health::Health;
 use kgents_routing::pipeline::HistoryConfig;
+use masked_values::MaskedValues;
 use outbox::Outbox;
 use parking_lot::{Mutex, RwLock};
 use request_filters::RequestFilters;
@@ -79,6 +82,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc};
+
+/// How often unused masked values are looked for.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// The dependencies of [`Reflexes`].
 pub struct Parts {
@@ -90,7 +96,7 @@ pub struct Parts {
     pub pheromones: Arc<Pheromones>,
     /// The agents' health.
     pub health: Arc<Health>,
-    /// Persists reflex memory.
+    /// Persists reflex memory, and the hashes of masked values.
     pub store: Arc<Store>,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
@@ -125,7 +131,7 @@ pub struct Reflexes {
     missing_guards: Mutex<missing_guards::MissingGuards>,
     /// Serializes changes of the missing guards' placeholders. Readiness does not wait for it.
     placeholder_lock: Mutex<()>,
-    masked_values: masking::MaskedValues,
+    masked_values: Arc<MaskedValues>,
     /// Set if its rules also run at the other end of a direct call.
     repetition: Option<Arc<second_run::Repetition>>,
 }
@@ -157,6 +163,7 @@ impl Reflexes {
         };
         Self {
             inbox,
+            masked_values: Arc::new(MaskedValues::new(Arc::clone(&parts.store))),
             flusher: Arc::new(StateFlusher::new(Some(parts.store))),
             history_config: parts.history_config,
             ..Self::without_state(executor, parts.clock, parts.trust_domain)
@@ -183,7 +190,7 @@ impl Reflexes {
             loading: Arc::default(),
             missing_guards: Mutex::default(),
             placeholder_lock: Mutex::default(),
-            masked_values: masking::MaskedValues::default(),
+            masked_values: Arc::default(),
             repetition: None,
         }
     }
@@ -226,6 +233,23 @@ impl Reflexes {
     /// Persists reflex memory as it changes. Never returns.
     pub async fn persist_memory_loop(&self) {
         self.flusher.run().await;
+    }
+
+    /// Reads the hashes of the values that rules have masked. Call it before the first request. Blocks.
+    pub fn load_masked_values(&self) -> Result<(), store::Error> {
+        self.masked_values.load()
+    }
+
+    /// Forgets the masked values that have long been unused. Never returns.
+    pub async fn expire_masked_values_loop(&self) {
+        loop {
+            self.masked_values.expire(self.clock.now_ms());
+            if let Some(storing) = self.store_masked_values() {
+                // A failure is logged, and the next commit repeats the deletions.
+                let _ = storing.await;
+            }
+            self.clock.sleep(EXPIRY_INTERVAL).await;
+        }
     }
 
     /// Writes unsaved reflex memory to the store. Blocks.

@@ -2,11 +2,10 @@
 //! a second, so that a rule that counts requests does not saturate the disk.
 
 use super::memory::{decode, encode};
+use super::write_buffer::WriteBuffer;
 use kgents_engine::reflexes::Entry;
 use kgents_records::store;
 use kgents_records::store::Store;
-use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -18,10 +17,7 @@ const COMMIT_INTERVAL_MIN: Duration = Duration::from_millis(200);
 pub(super) struct StateFlusher {
     /// `None` in a sidecar, where reflex memory is not persisted.
     store: Option<Arc<Store>>,
-    /// Pending writes by key; `None` is a deletion.
-    unsaved: Mutex<HashMap<String, Option<Vec<u8>>>>,
-    /// Held during a commit.
-    saving: Mutex<()>,
+    unsaved: WriteBuffer,
     changed: Notify,
 }
 
@@ -29,8 +25,7 @@ impl StateFlusher {
     pub fn new(store: Option<Arc<Store>>) -> Self {
         Self {
             store,
-            unsaved: Mutex::default(),
-            saving: Mutex::default(),
+            unsaved: WriteBuffer::default(),
             changed: Notify::new(),
         }
     }
@@ -54,25 +49,18 @@ impl StateFlusher {
         if self.store.is_none() {
             return;
         }
-        let mut unsaved = self.unsaved.lock();
-        unsaved.insert(key(reflex, group), entries.map(encode));
-        drop(unsaved);
+        self.unsaved
+            .queue([(key(reflex, group), entries.map(encode))]);
         self.changed.notify_one();
     }
 
     /// Commits the pending writes. If the store fails, they stay queued for the next commit.
     pub fn save(&self) -> Result<(), store::Error> {
-        let _one_at_a_time = self.saving.lock();
-        let changes = std::mem::take(&mut *self.unsaved.lock());
-        let Some(store) = self.store.as_ref().filter(|_| !changes.is_empty()) else {
+        let Some(store) = &self.store else {
             return Ok(());
         };
-        store.change_reflex_memory(&changes).inspect_err(|_| {
-            let mut unsaved = self.unsaved.lock();
-            for (key, value) in changes {
-                unsaved.entry(key).or_insert(value);
-            }
-        })
+        self.unsaved
+            .save(|writes| store.change_reflex_memory(writes))
     }
 
     /// Deletes a reflex's stored memory, and returns the number of groups. Blocks.
@@ -82,7 +70,7 @@ impl StateFlusher {
         let stored = self.rows(reflex)?;
         let groups = stored.len();
         let deletions = stored.into_iter().map(|(key, _)| (key, None));
-        self.unsaved.lock().extend(deletions);
+        self.unsaved.queue(deletions);
         self.save()?;
         Ok(groups)
     }

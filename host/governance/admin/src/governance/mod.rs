@@ -118,6 +118,7 @@ impl Governance {
             push: Arc::clone(&retention.push),
             store: Arc::clone(&retention.store),
             journal: Arc::clone(&retention.journal),
+            reflexes: Arc::clone(&retention.reflexes),
             changing: Arc::default(),
         };
         let retention = Arc::new(Retention::new(retention)?);

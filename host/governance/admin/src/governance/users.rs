@@ -23,6 +23,7 @@ use kgents_ports::principal::Principal;
 use kgents_push::Push;
 use kgents_records::journal::Journal;
 use kgents_records::store::Store;
+use kgents_reflex_host::reflexes::Reflexes;
 use kgents_types::audit::ActionType;
 use kgents_types::caller::{CallerId, PrincipalKind, display_path, local_user};
 use kgents_types::json::clip;
@@ -48,6 +49,7 @@ pub(crate) struct UserService {
     pub push: Arc<Push>,
     pub store: Arc<Store>,
     pub journal: Arc<Journal>,
+    pub reflexes: Arc<Reflexes>,
     /// Held while a removal or a readmission is ordered and stored.
     pub changing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -369,6 +371,10 @@ impl UserService {
         }
         let erased = self.push.erase(|key| self.is_her_caller(user, &key.caller));
         note("webhooks", erased.err());
+        let erased = self
+            .reflexes
+            .erase_masked_values(|id| user.has_id(id), &BTreeSet::new());
+        note("masked values", erased.map_err(unavailable).err());
         failures
     }
 }

@@ -13,7 +13,7 @@ use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use super::{Masking, Match, Rule};
 use crate::field::FIELDS_MAX;
 use crate::reading::{self, Reading};
-use crate::recall::Trace;
+use crate::recall::{Key, Trace};
 use crate::source::{Section, Source};
 use crate::wording::Wording;
 use crate::{Error, Part, Role, Text};
@@ -48,6 +48,10 @@ impl Place<'_> {
 pub(crate) struct Search<'a> {
     text: &'a Text,
     rule: &'a Rule<'a>,
+    key: Key,
+    /// The hashes of the rule's version and of the model.
+    version: u64,
+    model: u64,
     found: Vec<Match>,
     traces: HashMap<u64, Trace>,
     /// The hashes of parts, by their starts.
@@ -62,9 +66,13 @@ impl<'a> Search<'a> {
         rule: &'a Rule<'a>,
         matches: Vec<Match>,
     ) -> Result<(Vec<Match>, Vec<Trace>), Error> {
+        let key = Key::derive(rule.hash);
         let mut search = Self {
             text,
             rule,
+            version: key.hash_name(rule.version),
+            model: key.hash_name(rule.model),
+            key,
             found: Vec::new(),
             traces: HashMap::new(),
             hashes: HashMap::new(),
@@ -131,7 +139,7 @@ impl<'a> Search<'a> {
         applies: &mut HashMap<&'a str, bool>,
     ) -> Result<(), Error> {
         let rule = self.rule;
-        for (read, trace) in rule.recall.find(&reading.text)? {
+        for (read, trace) in rule.recall.find(&self.key, &reading.text)? {
             let value = reading.text.get(read.clone()).unwrap_or_default();
             let category = &*trace.category;
             let mut maskings = rule.maskings.iter();
@@ -143,13 +151,16 @@ impl<'a> Search<'a> {
             if !*applies.entry(category).or_insert_with(ask) {
                 continue;
             }
+            let version = self.version;
             let reviewed = self.traces.entry(trace.id()).or_insert_with(|| {
                 let mut own = trace.clone();
-                own.is_outdated = own.is_outdated && rule.review.excepts(category, value);
+                if own.version != version && !rule.review.excepts(category, value) {
+                    own.version = version;
+                }
                 own
             });
             let was_sent = !trace.sent_in.is_empty();
-            let is_secret = !reviewed.is_outdated && !is_ordinary(value, was_sent);
+            let is_secret = reviewed.version == version && !is_ordinary(value, was_sent);
             if self.hides(place.source, is_secret, Some(trace))
                 && !(was_sent && trace.sent_in.contains(&self.hash(place.part)))
             {
@@ -189,9 +200,10 @@ impl<'a> Search<'a> {
                 }
             }
             let was_sent = !sent_in.is_empty();
-            let known_to = (was_sent || turn.is_multiple_of(2)).then_some(self.rule.model);
+            let known_to = (was_sent || turn.is_multiple_of(2)).then_some(self.model);
             let category = Arc::clone(&masking.category);
-            let trace = self.rule.recall.trace(&value, category, &sent_in, known_to);
+            let trace = Trace::new(&self.key, &value, category, self.version);
+            let trace = trace.map(|own| own.with_exposure(self.rule.recall, &sent_in, known_to));
             let is_secret = !is_ordinary(&value, was_sent);
             for place in repetitions {
                 if self.hides(place.source, is_secret, trace.as_ref()) {
@@ -236,17 +248,13 @@ impl<'a> Search<'a> {
         if !is_signed(source) {
             return is_secret || source.is_from_model();
         }
-        let is_known = |trace| self.rule.recall.is_known_to(trace, self.rule.model);
+        let is_known = |trace: &Trace| trace.known_to == Some(self.model);
         is_secret && !trace.is_some_and(is_known)
     }
 
     fn hash(&mut self, part: &Part) -> u64 {
         let text = self.text.text.get(part.start as usize..part.end as usize);
-        let hash = || {
-            self.rule
-                .recall
-                .hash_sent(self.rule.model, text.unwrap_or_default())
-        };
+        let hash = || self.key.hash_sent(self.model, text.unwrap_or_default());
         *self.hashes.entry(part.start).or_insert_with(hash)
     }
 }

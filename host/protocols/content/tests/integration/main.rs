@@ -7,6 +7,7 @@
     reason = "tests fail by panicking"
 )]
 
+mod addresses;
 mod fields;
 mod masks;
 mod requests;
@@ -15,3 +16,4 @@ mod rule;
 mod settings;
 mod splits;
 mod streams;
+mod unreadable;

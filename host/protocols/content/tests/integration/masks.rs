@@ -1,19 +1,27 @@
 //! The masking of one caller's requests, with a rule that finds what `«` and `»` enclose.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _, RandomState};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use kgents_content::{
-    Error, Masking, Masks, Recall, Review, Rule, Section, placeholder, request_text,
+    Delivery, Error, Masking, Masks, Recall, ResponseFilter, Restorer, Review, Rule, Unrestored,
+    placeholder, request_text,
 };
+use kgents_types::Payload;
 use serde_json::{Value, json};
 
 use crate::rule::{CHAT, body, request, value};
 
-const PASSWORD: &str = "Summer2024!x";
+pub const PASSWORD: &str = "Summer2024!x";
 
-struct Caller {
+pub struct Caller {
     recall: Recall,
+    /// Of the rule.
+    version: &'static str,
+    pub restore_at: Vec<String>,
+    now_ms: u64,
     /// Of the last request.
     masks: Masks,
 }
@@ -32,9 +40,12 @@ impl Review for Exception {
 }
 
 impl Caller {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self {
-            recall: Recall::new(RandomState::new()),
+            recall: Recall::default(),
+            version: "1",
+            restore_at: Vec::new(),
+            now_ms: 0,
             masks: Masks::default(),
         }
     }
@@ -48,6 +59,7 @@ impl Caller {
                 rule: "mask".into(),
                 category: category.into(),
                 restore_in: None,
+                restore_at: self.restore_at.clone(),
             })
         });
         let mut matches = Vec::new();
@@ -69,16 +81,18 @@ impl Caller {
             maskings: &maskings,
             recall: &self.recall,
             model: marked["model"].as_str().unwrap_or_default(),
+            version: self.version,
             hash: &hash,
             review: &Exception,
         };
         self.masks = Masks::default();
         let masked = self.masks.apply(&call, (matches, Vec::new()), &rule)?;
-        self.recall.remember(masked.traces);
+        self.now_ms += 1;
+        self.recall.remember(masked.traces, None, self.now_ms);
         Ok(value(body(&masked.call.unwrap_or(call))))
     }
 
-    fn send(&mut self, marked: &Value) -> Value {
+    pub fn send(&mut self, marked: &Value) -> Value {
         self.try_send(marked).unwrap()
     }
 
@@ -87,30 +101,52 @@ impl Caller {
         let sent = self.send(&chat(texts));
         let messages = sent["messages"].as_array().unwrap().iter();
         let texts = messages.map(|message| message["content"].as_str().unwrap());
-        texts.map(|text| replace(text, |_, _| "#".into())).collect()
+        texts.map(|text| replace(text, "#")).collect()
     }
 
     fn restore(&self, answer: &str) -> String {
-        replace(answer, |before, own| {
-            self.masks.value(before, own, &Section::Text).unwrap().0
-        })
+        let answer = json!({ "choices": [{ "message": { "content": answer } }] });
+        let (events, _) = self.receive(&[answer]);
+        events[0]["choices"][0]["message"]["content"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    }
+
+    /// Returns the events of the last request's answer as the caller gets them, and the placeholders that
+    /// stay in its tool calls.
+    pub fn receive(&self, events: &[Value]) -> (Vec<Value>, Vec<Unrestored>) {
+        let mut restorer = Restorer::new(Arc::new(self.masks.clone()));
+        let mut filter = ResponseFilter::new(CHAT, Delivery::Incremental);
+        let mut unrestored = Vec::new();
+        let mut scan = |text, _| {
+            let (edits, own) = restorer.scan(&text);
+            unrestored.extend(own);
+            Ok(edits)
+        };
+        let mut sent = Vec::new();
+        for (number, event) in (1..).zip(events) {
+            let is_last = number == events.len();
+            sent.extend(filter.push(Payload::of(event), is_last, &mut scan).unwrap());
+        }
+        (sent.iter().map(value).collect(), unrestored)
     }
 }
 
-fn chat(texts: &[&str]) -> Value {
+pub fn chat(texts: &[&str]) -> Value {
     let roles = ["user", "assistant"].into_iter().cycle();
     let messages = texts.iter().zip(roles);
     let messages = messages.map(|(text, role)| json!({ "role": role, "content": text }));
     json!({ "messages": messages.collect::<Vec<_>>() })
 }
 
-/// Replaces each placeholder. `with` gets the text before it too.
-fn replace(text: &str, with: impl Fn(&str, &str) -> String) -> String {
+/// Replaces each placeholder.
+fn replace(text: &str, with: &str) -> String {
     let mut replaced = String::new();
     let mut from = 0;
     for range in placeholder::find(text, false).map(|found| found.range) {
         replaced += &text[from..range.start];
-        replaced += &with(&text[..range.start], &text[range.clone()]);
+        replaced += with;
         from = range.end;
     }
     replaced + &text[from..]
@@ -289,6 +325,40 @@ fn a_value_is_masked_in_every_spelling_whichever_came_first() {
 }
 
 #[test]
+fn a_value_is_masked_in_base64_and_hexadecimal() {
+    let file = format!("{}\nDB={PASSWORD}\n{}", "#".repeat(48), "#".repeat(30));
+    let wrapped = STANDARD.encode(file);
+    for encoded in [
+        STANDARD.encode(PASSWORD),
+        STANDARD.encode(format!("{PASSWORD}\n")),
+        STANDARD.encode(format!("app:{PASSWORD}")),
+        URL_SAFE_NO_PAD.encode(format!("ä??{PASSWORD}>>")),
+        format!("{}\n{}", &wrapped[..76], &wrapped[76..]),
+        "53756d6d6572323032342178".to_owned(),
+        "0x53756D6D65723230323421780A".to_owned(),
+    ] {
+        let other = STANDARD.encode("Nothing to hide");
+        let around = |value: &str| format!("{other} x={value} \\n{value} camelCaseWord");
+        let text = around(&encoded);
+        let mut caller = Caller::new();
+        assert_eq!(
+            caller.chat(&[&format!("«{PASSWORD}»"), "Yes", &text])[2],
+            around("#")
+        );
+        assert_eq!(caller.chat(&[&text]), [around("#")]);
+        let sent = caller.send(&chat(&[&text]));
+        assert_eq!(
+            caller.restore(sent["messages"][0]["content"].as_str().unwrap()),
+            text
+        );
+    }
+    // As after `kubectl get secret`, and `base64 -d`.
+    let mut caller = Caller::new();
+    caller.chat(&[&format!("password: «{}»", STANDARD.encode(PASSWORD))]);
+    assert_eq!(caller.chat(&[PASSWORD]), ["#"]);
+}
+
+#[test]
 fn a_word_is_masked_between_escapes() {
     let mut caller = Caller::new();
     caller.chat(&["«swordfish»"]);
@@ -310,7 +380,7 @@ fn a_list_of_addresses_does_not_evict_a_password() {
 fn after_a_change_of_the_rule_a_value_stays_masked_unless_the_rule_has_an_exception_for_it() {
     let mut caller = Caller::new();
     caller.chat(&[&format!("«{PASSWORD}» «ann@example.test»")]);
-    caller.recall.outdate();
+    caller.version = "2";
     let bare = format!("{PASSWORD} ann@example.test");
     for _ in 0..2 {
         assert_eq!(caller.chat(&[&bare, &bare]), ["# ann@example.test", "# #"]);
@@ -372,6 +442,7 @@ fn a_value_gets_the_escapes_of_the_place_that_the_model_moves_it_to() {
     for (source, read) in places {
         for (target, written) in places {
             let mut caller = Caller::new();
+            caller.restore_at = vec!["db".to_owned()];
             let file = source.replace('§', &format!("«{read}»"));
             let sent = caller.send(&chat(&[&file])).to_string();
             let own = &sent[placeholder::find(&sent, false).next().unwrap().range];

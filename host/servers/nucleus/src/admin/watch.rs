@@ -167,6 +167,7 @@ impl Admin {
             is_skill_routed: false,
             budget: &*self.budget,
             audit: &*self.audit,
+            subject_pseudonym: None,
             masks: None,
         };
         self.interceptor

@@ -43,6 +43,9 @@ pub struct Placeholder {
     /// The tools that get masked values back. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_in: Option<Vec<String>>,
+    /// The hosts that get masked values in addresses, also if the request has not paired them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restore_at: Vec<String>,
     /// The tools that may be called with the placeholder itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_in: Vec<String>,

@@ -197,6 +197,8 @@ pub struct Redact {
     pub restores: bool,
     /// The tools that get values back; all if `None`.
     pub restore_in: Option<Vec<String>>,
+    /// The hosts that get values without a pairing.
+    pub restore_at: Vec<String>,
     /// The tools that may be called with a placeholder.
     pub allow_in: Vec<String>,
     /// For `truncate`: the characters that are kept of each text.
@@ -229,6 +231,7 @@ impl Redact {
                 category: category.to_owned(),
                 text: (!self.restores).then(|| self.replacement(category)),
                 restore_in: self.restore_in.clone(),
+                restore_at: self.restore_at.clone(),
                 allow_in: self.allow_in.clone(),
             })
     }

@@ -24,14 +24,22 @@ pub(super) fn conflict(earlier: &[Step], action: &Action) -> Option<String> {
         _ => None,
     });
     others.find_map(|other| {
-        let differs = (other.restores, &other.restore_in) != (redact.restores, &redact.restore_in);
+        let differs = other.restores != redact.restores || other.restore_in != redact.restore_in || other.restore_at != redact.restore_at;
         let mut categories = redact.categories().filter(|_| differs);
         let shared = categories.find(|category| other.categories().any(|own| own == *category))?;
         Some(format!(
-            "an earlier action redacts `{shared}` with another `restore` or `restore_in`; move one \
-             of them to a rule of its own"
+            "an earlier action redacts `{shared}` with another `restore`, `restore_in` or `restore_at`; \
+             move one of them to a rule of its own"
         ))
     })
+}
+
+/// Whether a text is a host's name, which may have wildcards, or an IPv6 address in brackets.
+fn is_host_pattern(host: &str) -> bool {
+    let is_letter = |letter: char| letter.is_alphanumeric() || "*.-_".contains(letter);
+    let address = host.strip_prefix('[').and_then(|own| own.strip_suffix(']'));
+    address.is_some_and(|own| own.parse::<std::net::Ipv6Addr>().is_ok())
+        || (!host.is_empty() && host.chars().all(is_letter))
 }
 
 impl Values<'_, '_> {
@@ -71,6 +79,11 @@ impl Values<'_, '_> {
             except,
             restores: redact.restore,
             restore_in: redact.restore_in,
+            restore_at: redact
+                .restore_at
+                .iter()
+                .map(|host| host.to_ascii_lowercase())
+                .collect(),
             allow_in: redact.allow_in,
             chars_max: None,
         })
@@ -93,6 +106,12 @@ impl Values<'_, '_> {
             self.refuse("with", message)
         } else if !redact.restore && redact.restore_in.is_some() {
             self.refuse("restore_in", "`restore_in` needs `restore: true`")
+        } else if !redact.restore && !redact.restore_at.is_empty() {
+            self.refuse("restore_at", "`restore_at` needs `restore: true`")
+        } else if !redact.restore_at.iter().all(|host| is_host_pattern(host)) {
+            let message = "write a host without a scheme, port or path, such as `localhost` or \
+                           `*.example.com`";
+            self.refuse("restore_at", message)
         } else {
             Some(())
         }

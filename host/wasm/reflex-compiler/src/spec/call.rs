@@ -66,6 +66,9 @@ pub struct Redact {
     /// text in a name.
     #[serde(default)]
     pub restore_in: Option<Vec<String>>,
+    /// With `restore`: the hosts that may get any value in a URL or a command. `*` matches any text.
+    #[serde(default)]
+    pub restore_at: Vec<String>,
     /// The tools whose arguments may contain a placeholder for a redacted value. `*` matches any
     /// text in a name.
     #[serde(default)]

@@ -1,21 +1,25 @@
 //! Restores masked values in a model's answer, and refuses the answer if one of its tool calls still
 //! carries a placeholder.
 
-use super::{Guarded, check, first_rule, is_allowed, names};
+use super::{Guarded, check, first_rule, is_allowed};
 use kgents_content::{
-    Delivery, Edits, Masking, Masks, Protocol, Redaction, ResponseFilter, Scan, Section, Text,
-    placeholder,
+    Delivery, Edits, Masks, Obstacle, Protocol, ResponseFilter, Restorer, Scan, Section, Text,
+    Unrestored, placeholder,
 };
 use kgents_ports::RuleDenial;
+use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Payload};
 use std::sync::Arc;
+
+/// A host's name has at most this length. The model can write anything in its place.
+const HOST_CHARS_MAX: usize = 253;
 
 /// A pass over a model's answer.
 pub(in crate::reflexes) struct AnswerStage {
     filter: ResponseFilter,
     guarded: Vec<Guarded>,
     /// `None` for the pass that looks for one-way placeholders.
-    masks: Option<Arc<Masks>>,
+    restorer: Option<Restorer>,
 }
 
 impl AnswerStage {
@@ -37,14 +41,14 @@ impl AnswerStage {
             .partition(|it| it.placeholder.text.is_some());
         let masks = masks.cloned().unwrap_or_default();
         let restores = !masks.is_empty() || !masked.is_empty();
-        let stage = |guarded, masks| Self {
+        let stage = |guarded, restorer| Self {
             filter: ResponseFilter::new(Protocol::Model(request.api), Delivery::Incremental),
             guarded,
-            masks,
+            restorer,
         };
         [
             (!one_way.is_empty()).then(|| stage(one_way, None)),
-            restores.then(|| stage(masked, Some(masks))),
+            restores.then(|| stage(masked, Some(Restorer::new(masks)))),
         ]
     }
 
@@ -82,7 +86,7 @@ impl AnswerStage {
     /// Whether there is nothing to restore. Events then pass at once and unchanged: a denial comes
     /// before the event that completes a tool call, and a client runs no incomplete call.
     fn only_checks(&self) -> bool {
-        self.masks.as_ref().is_none_or(|masks| masks.is_empty())
+        self.restorer.as_ref().is_none_or(Restorer::is_empty)
     }
 
     fn pass(
@@ -91,8 +95,8 @@ impl AnswerStage {
     ) -> Result<Vec<Payload>, RuleDenial> {
         let mut denial = None;
         let passed = step(&mut self.filter, &mut |text, _| {
-            let edits = match &self.masks {
-                Some(masks) => restore(&self.guarded, masks, &text),
+            let edits = match &mut self.restorer {
+                Some(restorer) => restore(&self.guarded, restorer, &text),
                 None => check_tool_calls(&self.guarded, &text),
             };
             edits.map_err(|own| Failure::new(FailureKind::Denied, &denial.insert(own).reason))
@@ -120,73 +124,54 @@ fn check_tool_calls(guarded: &[Guarded], text: &Text) -> Result<Edits, RuleDenia
     })
 }
 
-/// Thinking keeps its placeholders, because the provider has signed it.
-fn restore(guarded: &[Guarded], masks: &Masks, text: &Text) -> Result<Edits, RuleDenial> {
-    let mut edits = Edits {
-        is_verbatim: true,
-        ..Edits::default()
-    };
-    for (part, source) in text.parts.iter().zip(&text.sources) {
-        let tool = match &source.section {
-            Section::Thinking { .. } => continue,
-            Section::ToolCall(tool) => Some(&**tool),
-            Section::Text => None,
-        };
-        let own = text.text.get(part.scan_from as usize..part.end as usize);
-        let own = own.unwrap_or_default();
-        for found in placeholder::find(own, part.is_open) {
-            let [start, end] =
-                [found.range.start, found.range.end].map(|at| part.scan_from + at as u32);
-            if found.is_partial {
-                edits.holds.push(start);
-                continue;
-            }
-            let placeholder = own.get(found.range).unwrap_or_default();
-            let before = text.text.get(part.start as usize..start as usize);
-            let value = masks.value(before.unwrap_or_default(), placeholder, &source.section);
-            match (permitted(guarded, value, placeholder, tool), tool) {
-                (Ok(replacement), _) => edits.redactions.push(Redaction {
-                    start,
-                    end,
-                    replacement,
-                }),
-                (Err(denial), Some(tool)) if !is_allowed(guarded, &None, tool) => {
-                    return Err(denial);
-                }
-                (Err(_), _) => {}
-            }
-        }
+/// Returns the edits that restore the values, unless a tool call would be left with a placeholder.
+fn restore(guarded: &[Guarded], restorer: &mut Restorer, text: &Text) -> Result<Edits, RuleDenial> {
+    let (edits, unrestored) = restorer.scan(text);
+    let mut refused = unrestored.into_iter();
+    match refused.find(|own| !is_allowed(guarded, &None, &own.tool)) {
+        Some(own) => Err(denial(guarded, &own)),
+        None => Ok(edits),
     }
-    Ok(edits)
 }
 
-/// Returns the value of a placeholder, or the denial for a tool call that cannot get it.
-fn permitted(
-    guarded: &[Guarded],
-    value: Option<(String, &Masking)>,
-    placeholder: &str,
-    tool: Option<&str>,
-) -> Result<String, RuleDenial> {
-    let (reflex, cause) = match value {
-        Some((value, masking)) => match (&masking.restore_in, tool) {
-            (Some(tools), Some(tool)) if !names(tools, tool) => (
-                Arc::clone(&masking.rule),
-                "this tool may not get masked values; add it to the rule's `restore_in` if it should",
+fn denial(guarded: &[Guarded], unrestored: &Unrestored) -> RuleDenial {
+    let Unrestored {
+        placeholder,
+        tool,
+        obstacle,
+    } = unrestored;
+    let (reflex, cause) = match obstacle {
+        Obstacle::Tool(masking) => (
+            Arc::clone(&masking.rule),
+            "this tool may not get masked values; add it to the rule's `restore_in` if it should".to_owned(),
+        ),
+        Obstacle::Host(masking, host) if host.is_empty() => (
+            Arc::clone(&masking.rule),
+            "the command does not show where it sends the value. Have the model write out the URL, or \
+             read the value from its variable or file"
+                .to_owned(),
+        ),
+        Obstacle::Host(masking, host) => (
+            Arc::clone(&masking.rule),
+            format!(
+                "the value would go to `{}`, and the request does not pair it with that host. If the host \
+                 should get it, write both on one line of a message, or add the host to the rule's \
+                 `restore_at`",
+                clip(host, HOST_CHARS_MAX)
             ),
-            _ => return Ok(value),
-        },
-        None => (
+        ),
+        Obstacle::UnknownValue => (
             guarded
                 .iter()
                 .find(|it| placeholder::has_category(placeholder, &it.placeholder.category))
                 .map_or_else(|| first_rule(guarded), |it| Arc::clone(&it.reflex.name)),
             "its value is not in this request. Let the model read the value again, and send the whole \
              conversation, not `previous_response_id`. If the placeholder is meant as text, add the \
-             tool to the rule's `allow_in`",
+             tool to the rule's `allow_in`"
+                .to_owned(),
         ),
     };
-    let tool = tool.unwrap_or_default();
     let reason =
         format!("the model called `{tool}` with the placeholder `{placeholder}`, but {cause}");
-    Err(RuleDenial { reflex, reason })
+    RuleDenial { reflex, reason }
 }

@@ -275,6 +275,12 @@ impl Exchange {
         })?;
         interaction.keep_open(guard.flatten());
 
+        if case.needs(Step::MaskedValues) {
+            let storing =
+                reflexes::store_masked_values(&*self.interceptor, &interaction.reflex_state);
+            Step::MaskedValues.report(storing.await)?;
+        }
+
         let mut reserved = None;
         if case.needs(Step::Budget) {
             let reserving = callee.reserve(self.reserver(interaction), &target);

@@ -177,8 +177,24 @@ impl Reflexes<'_> {
             is_skill_routed: false,
             budget: self.budget,
             audit: self.audit,
+            subject_pseudonym: context.processing.subject.as_deref(),
             masks: state.masks.as_ref(),
         }
+    }
+}
+
+/// Waits until the hashes of the call's masked values are durable, since its answer may have the values.
+pub(super) async fn store_masked_values(
+    interceptor: &dyn Interceptor,
+    state: &ReflexState,
+) -> Result<(), Failure> {
+    match state
+        .masks
+        .as_ref()
+        .and_then(|_| interceptor.store_masked_values())
+    {
+        Some(storing) => storing.await,
+        None => Ok(()),
     }
 }
 
@@ -337,6 +353,19 @@ mod tests {
             state.reports.run();
             assert_eq!(reported.try_iter().collect::<Vec<_>>(), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn a_call_with_masked_values_fails_unless_their_hashes_are_stored() {
+        let interceptor = FakeInterceptor {
+            verdict: Verdict::default(),
+            throttled: None,
+        };
+        let mut state = ReflexState::default();
+        store_masked_values(&interceptor, &state).await.unwrap();
+        state.masks = Some(Arc::default());
+        let failure = store_masked_values(&interceptor, &state).await.unwrap_err();
+        assert_eq!(failure.kind, FailureKind::Unavailable);
     }
 
     #[tokio::test]

@@ -27,6 +27,7 @@ pub(super) enum Step {
     Conversation,
     Streaming,
     ChainToken,
+    MaskedValues,
     Budget,
     Intent,
 }
@@ -55,6 +56,7 @@ impl Step {
             Self::Conversation => "conversation",
             Self::Streaming => "streaming",
             Self::ChainToken => "chain-token",
+            Self::MaskedValues => "masked-values",
             Self::Budget => "budget",
             Self::Intent => "intent",
         }

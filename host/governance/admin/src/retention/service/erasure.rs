@@ -99,6 +99,7 @@ pub struct ErasedCounts {
     held_calls: usize,
     connections: usize,
     logins: usize,
+    masked_values: usize,
     keys: usize,
 }
 

@@ -20,7 +20,7 @@ pub(super) struct Step {
     pub affected: fn(&Facts<'_>) -> Vec<String>,
 }
 
-pub(super) const STEPS: [Step; 15] = [
+pub(super) const STEPS: [Step; 17] = [
     Step {
         title: "A user's `forbid` applies through agents",
         advice: "to stop only her direct calls, add `unless { context has via }`",
@@ -125,6 +125,21 @@ pub(super) const STEPS: [Step; 15] = [
                 "tls.certificate",
                 tls.certificate.is_some() && !tls.required,
             )
+        },
+    },
+    Step {
+        title: "An address gets a masked value only at its own host",
+        advice: "add the other hosts that need the values to the rule's `restore_at`",
+        affected: |facts| rules_with(facts, |text| text.contains("restore")),
+    },
+    Step {
+        title: "Token IDs do not pass a rule on the text",
+        advice: "have clients send text; in LangChain, set `check_embedding_ctx_length=False`",
+        affected: |facts| {
+            rules_with(facts, |text| {
+                let denies = text.contains("deny") && text.contains("request.text");
+                text.contains("models") && (denies || text.contains("redact"))
+            })
         },
     },
 ];
@@ -293,6 +308,18 @@ fn addresses(facts: &Facts<'_>) -> Vec<String> {
 }
 
 /// Only single sign-on leaves groups unknown. A compiled rule does not show what it reads.
+/// The rule files of a mesh with providers whose text shows the change.
+fn rules_with(facts: &Facts<'_>, is_affected: fn(&str) -> bool) -> Vec<String> {
+    let has_models = !facts.config.mesh.providers.is_empty();
+    let rules = facts.reflexes.iter().filter(|rule| {
+        has_models
+            && is_affected(&String::from_utf8_lossy(
+                rule.read.as_deref().unwrap_or_default(),
+            ))
+    });
+    rules.map(|rule| rule.path.display().to_string()).collect()
+}
+
 fn rules_about_groups(facts: &Facts<'_>) -> Vec<String> {
     let mesh = &facts.config.mesh;
     if mesh.oauth.is_none() {

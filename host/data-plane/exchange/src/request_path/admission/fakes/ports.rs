@@ -152,6 +152,13 @@ pub struct FakeInterceptor {
 }
 
 impl Interceptor for FakeInterceptor {
+    fn store_masked_values(
+        &self,
+    ) -> Option<futures_util::future::BoxFuture<'_, Result<(), Failure>>> {
+        let failure = Failure::new(kgents_types::FailureKind::Unavailable, "the disk is full");
+        Some(Box::pin(std::future::ready(Err(failure))))
+    }
+
     fn run_pre_route_rules(&self, _: &InterceptedCall<'_>) -> Verdict {
         self.verdict.clone()
     }

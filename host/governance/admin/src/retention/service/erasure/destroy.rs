@@ -142,6 +142,11 @@ pub(super) fn delete_data(
             .erase(id, |name| handles.context.login_server(name));
         counts.connections += tokio::runtime::Handle::current().block_on(erasing)?;
     }
+    let is_hers = |id: &str| subjects.ids.contains(id);
+    let masked = handles
+        .reflexes
+        .erase_masked_values(is_hers, &subjects.pseudonyms);
+    counts.masked_values = masked.map_err(unavailable)?;
     for caller in found.callers.iter().chain(&subjects.ids) {
         counts.keys += usize::from(delete_history(handles, caller)?);
     }
