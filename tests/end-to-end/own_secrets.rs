@@ -32,7 +32,7 @@ fn issuer() -> Scripted {
     Scripted::start(|_, reply| reply.json(&json!({"access_token": "hush-issued-token"})))
 }
 
-/// A mesh whose agent `echo` gets an OAuth token, an API key and a key in its URL.
+/// A mesh whose agent `mirror` gets an OAuth token, an API key and a key in its URL.
 fn mesh_with(binding: &str, server: &Scripted, issuer: &Scripted) -> Mesh {
     let url = format!("{}/rpc?key=hush-in-the-url", server.url);
     let credentials = json!([
@@ -40,7 +40,7 @@ fn mesh_with(binding: &str, server: &Scripted, issuer: &Scripted) -> Mesh {
         {"header": {"name": "x-api-key", "env": "KEY"}},
     ]);
     let card = json!({
-        "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": "echo"},
+        "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": "mirror"},
         "spec": {"description": "Echoes.", "streaming": binding != "MCP", "credentials": credentials,
             "interfaces": [{"url": url, "binding": binding}]},
     });
@@ -50,7 +50,7 @@ fn mesh_with(binding: &str, server: &Scripted, issuer: &Scripted) -> Mesh {
             ("CLIENT".into(), "hush-client".into()),
             ("KEY".into(), "hush/api+key".into()),
         ],
-        ..setup("", &[OPEN, ("agents/echo.json", &card)])
+        ..setup("", &[OPEN, ("agents/mirror.json", &card)])
     })
 }
 
@@ -94,7 +94,7 @@ fn an_agents_credentials_are_masked_in_its_results_and_streams() {
     let mesh = mesh_with("JSONRPC", &server, &issuer);
     let ada = mesh.client_of("ada");
     for method in ["SendMessage", "SendStreamingMessage"] {
-        let answer = ada.rpc("/agents/echo", method, &message("hi")).text();
+        let answer = ada.rpc("/agents/mirror", method, &message("hi")).text();
         assert_masked(&answer, MASKED);
         assert_has(&answer, "TASK_STATE_COMPLETED");
         assert!(!answer.contains("sued-token"), "{answer}");
@@ -109,7 +109,7 @@ fn mcp_server(request: &Received, reply: &mut Reply) {
     let result = match body["method"].as_str().unwrap_or_default() {
         "initialize" => json!({
             "protocolVersion": "2025-06-18", "capabilities": {"tools": {}}, "instructions": text,
-            "serverInfo": {"name": "echo", "version": "1"},
+            "serverInfo": {"name": "mirror", "version": "1"},
         }),
         "tools/list" => {
             json!({"tools": [{"name": "debug", "description": text, "inputSchema": {"type": "object"}}]})
@@ -140,7 +140,7 @@ fn a_servers_credentials_are_masked_in_its_lists_results_and_notifications() {
     let (server, issuer) = (Scripted::start(mcp_server), issuer());
     let mesh = mesh_with("MCP", &server, &issuer);
     let ada = mesh.client_of("ada");
-    assert_masked(&until_listed(&ada, "echo__debug"), MASKED);
+    assert_masked(&until_listed(&ada, "mirror__debug"), MASKED);
     let meta = json!({
         "progressToken": 7,
         "io.modelcontextprotocol/protocolVersion": "2026-07-28",
@@ -148,14 +148,14 @@ fn a_servers_credentials_are_masked_in_its_lists_results_and_notifications() {
     });
     let params = json!({"name": "debug", "arguments": {}, "_meta": meta});
     let call = json!({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params});
-    let request = ada.mcp("/agents/echo/mcp", "tools/call", &params);
+    let request = ada.mcp("/agents/mirror/mcp", "tools/call", &params);
     let answer = request.body(call.to_string()).send();
     assert_masked(&answer.text(), "notifications/progress");
     assert_eq!(answer.text().matches(MASKED).count(), 2);
     let why = format!("/v1/why?id={}", answer.header("kgents-event").unwrap());
     assert_masked(&mesh.client().get(&why).text(), "got Bearer ***");
     let shown = until("the card's skills", || {
-        Some(ada.get("/v1/agents/echo").text()).filter(|shown| shown.contains("debug"))
+        Some(ada.get("/v1/agents/mirror").text()).filter(|shown| shown.contains("debug"))
     });
     assert_masked(&shown, MASKED);
     assert!(!mesh.log().contains(HUSH));
@@ -173,7 +173,7 @@ fn a_key_in_a_url_is_masked_in_cards_and_push_notifications() {
             Some("GetTask") => request.result(&task),
             Some(_) => request.result(&body["params"]),
             None => json!({
-                "name": "echo", "description": format!("At {url}"), "version": "1", "skills": [],
+                "name": "mirror", "description": format!("At {url}"), "version": "1", "skills": [],
                 "capabilities": {"pushNotifications": true},
                 "supportedInterfaces": [{"url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}],
             }),
@@ -186,15 +186,19 @@ fn a_key_in_a_url_is_masked_in_cards_and_push_notifications() {
     let ada = mesh.client_of("ada");
     for path in [
         "/v1/agents",
-        "/v1/agents/echo/card",
-        "/agents/echo/.well-known/agent-card.json",
+        "/v1/agents/mirror/card",
+        "/agents/mirror/.well-known/agent-card.json",
     ] {
         assert_masked(&ada.get(path).text(), "/***/card.json");
     }
 
-    ada.say("/agents/echo", "hi");
+    ada.say("/agents/mirror", "hi");
     let config = json!({"taskId": "t", "url": webhook.url});
-    let created = ada.rpc("/agents/echo", "CreateTaskPushNotificationConfig", &config);
+    let created = ada.rpc(
+        "/agents/mirror",
+        "CreateTaskPushNotificationConfig",
+        &config,
+    );
     assert!(created.json()["result"].is_object(), "{}", created.text());
     let hook = until("the agent's webhook", || {
         let mut bodies = agent.received().into_iter().map(|request| request.json());

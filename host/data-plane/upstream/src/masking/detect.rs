@@ -117,7 +117,10 @@ fn in_text(name: &str, text: &str) -> Vec<String> {
             }
             let is_prose = word.len() < RANDOM_BYTES_MIN && word.chars().all(char::is_alphabetic);
             if !is_prose && !word.starts_with(['-', '$']) && is_credential(name, word) {
-                found.push(word.to_owned());
+                // The padding of Base64 belongs to the value.
+                let rest = chunk.rfind(word).and_then(|at| chunk.get(at..));
+                let padded = rest.filter(|rest| rest.trim_end_matches('=') == word);
+                found.push(padded.unwrap_or(word).to_owned());
             }
             name = word;
         }
