@@ -152,13 +152,21 @@ fn a_servers_credentials_are_masked_in_its_lists_results_and_notifications() {
     let answer = request.body(call.to_string()).send();
     assert_masked(&answer.text(), "notifications/progress");
     assert_eq!(answer.text().matches(MASKED).count(), 2);
-    let why = format!("/v1/why?id={}", answer.header("kgents-event").unwrap());
+    let why = format!("/v1/why?id={}", last_tool_event(&mesh));
     assert_masked(&mesh.client().get(&why).text(), "got Bearer ***");
     let shown = until("the card's skills", || {
         Some(ada.get("/v1/agents/mirror").text()).filter(|shown| shown.contains("debug"))
     });
     assert_masked(&shown, MASKED);
     assert!(!mesh.log().contains(HUSH));
+}
+
+/// An MCP response has no header with its event.
+fn last_tool_event(mesh: &Mesh) -> String {
+    let mut events = mesh.trail().into_iter().rev();
+    let event = events.find(|event| event["spec"]["action"]["tool"].is_string());
+    let name = &event.unwrap()["metadata"]["name"];
+    name.as_str().unwrap().to_owned()
 }
 
 #[test]

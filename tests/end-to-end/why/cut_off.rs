@@ -91,7 +91,7 @@ fn a_cut_off_call_is_found_by_search_export_task_and_why() {
     let [outer, inner] = [0, 1].map(|index| of_ada[index]["metadata"]["name"].as_str().unwrap());
     assert_eq!(
         outline(&why(&ada, outer)),
-        ["0 ada>planner unknown", "1 planner>helper unknown"]
+        ["0 ada>planner unknown!", "1 planner>helper unknown"]
     );
     assert_restarted(&why(&mesh.client(), inner));
     assert_hidden(&bob, outer);
