@@ -213,7 +213,10 @@ fn a_key_in_a_url_is_masked_in_cards_and_push_notifications() {
         bodies.find_map(|body| Some(body["params"]["url"].as_str()?.to_owned()))
     });
     let artifact = json!({"artifactId": "a", "parts": [{"text": format!("my key is {key}")}]});
-    let event = json!({"artifactUpdate": {"taskId": "t", "contextId": "c", "artifact": artifact}});
+    // The mesh would replace a first update by the task that it fetches.
+    let status = json!({"state": "TASK_STATE_WORKING"});
+    let task = json!({"id": "t", "contextId": "c", "status": status, "artifacts": [artifact]});
+    let event = json!({ "task": task });
     let (_, path) = hook.trim_start_matches("http://").split_once('/').unwrap();
     let sent = mesh.anonymous_client().post(&format!("/{path}"), &event);
     assert_eq!(sent.status, 200, "{}", sent.text());
