@@ -83,7 +83,7 @@ pub struct Contents {
 pub struct Damaged {
     /// Its path in the data folder.
     pub file: String,
-    /// What is wrong with it.
+    /// The description of the damage.
     pub why: String,
 }
 

@@ -78,7 +78,7 @@ pub(crate) struct LaterTrail {
     pub changes: Changes,
 }
 
-/// What was damaged in a backup, and what became of it.
+/// The damaged files of a backup, and how the restore has handled them.
 #[derive(Default)]
 pub(crate) struct SetAside {
     pub damaged: Vec<Damaged>,

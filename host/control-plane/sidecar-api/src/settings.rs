@@ -14,7 +14,7 @@ pub struct Settings {
     pub hosts: Vec<String>,
     /// The listener's certificate and key files, if it has any.
     pub certificate: Option<(PathBuf, PathBuf)>,
-    /// Who may use plain HTTP.
+    /// The rule that selects the clients that may use plain HTTP.
     pub plaintext: plaintext::Rule,
     /// Files with further CAs of the trust domain.
     pub trust: Vec<PathBuf>,

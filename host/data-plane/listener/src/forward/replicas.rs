@@ -15,7 +15,7 @@ use crate::tls::Io;
 /// The TLS server name of connections between replicas. It selects the leader's certificate for them.
 pub const REPLICA_SERVER_NAME: &str = "replica.kgents.invalid";
 
-/// What a replica needs to know to reach the others, and to serve them.
+/// The TLS configuration and plain HTTP rules for connections between replicas.
 pub trait Replicas: Send + Sync {
     /// The TLS configuration for connections to the leader. It offers no ALPN protocol.
     ///

@@ -75,7 +75,7 @@ struct Running {
     input: AbortHandle,
     /// `None` once it is being stopped.
     process: Option<ProcessGroup>,
-    /// What it printed before its first response. Later lines can quote callers, so the log gets none.
+    /// The program's stderr before its first response. Later lines can quote callers.
     startup: Arc<LastOutput>,
     /// See [`launch::file_values`].
     file_values: Option<Vec<String>>,

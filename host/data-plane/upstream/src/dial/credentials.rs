@@ -34,7 +34,7 @@ pub(super) struct CredentialProvider {
     /// Cached tokens by agent and chain of callers, each with its renewal time.
     svids: Cache<(String, Vec<String>), (HeaderValue, u64)>,
     tokens: TokenCache,
-    /// What the agents were sent, for masking their responses.
+    /// The credentials sent to each agent, for masking its responses.
     pub sent: SentSecrets,
 }
 
