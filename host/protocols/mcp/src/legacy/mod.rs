@@ -122,10 +122,10 @@ impl Sessions {
     pub fn listen(&self, headers: &HeaderMap, serving: Serving) -> Reply {
         let last = headers.get(LAST_EVENT).and_then(|last| last.to_str().ok());
         match self.of(headers, &serving) {
-            Ok(session) => match last.map(|last| session.streams.resume(last)) {
-                Some(Some(rest)) => Reply::written(rest),
+            Ok(session) => match last.map(|last| (last, session.streams.resume(last))) {
+                Some((_, Some(rest))) => Reply::written(rest),
                 // On a notification stream, the client would wait forever for the response.
-                Some(None) if session.is_resumed => {
+                Some((last, None)) if session.is_resumed || session.streams.has_sent(last) => {
                     let message = "this response is no longer stored; send the request again";
                     let fault = Fault::new(fault::INVALID_REQUEST, message);
                     Reply::fault(None, fault.status(StatusCode::GONE))

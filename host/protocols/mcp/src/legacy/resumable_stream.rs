@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::StatusCode;
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::reply::{Reply, ReplyMessage, one_line};
 
@@ -20,6 +20,9 @@ const SINCE: &str = "2025-11-25";
 const STREAMS_MAX: usize = 8;
 /// The replay buffer size per response. A larger event cannot be replayed.
 const BYTES_MAX: usize = 64 * 1024;
+/// How long a complete response can be resumed. It may hold personal data, which an erasure cannot
+/// find here.
+const KEPT_FOR: Duration = Duration::from_secs(60);
 /// A larger single-message response is sent as JSON: some clients reject events above 1 MiB.
 const EVENT_BYTES_MAX: usize = 512 * 1024;
 /// How long to wait for the first message to check its size. Until then, resuming is impossible.
@@ -47,6 +50,8 @@ struct State {
     /// The replay buffer: the most recent events.
     sent: VecDeque<(u64, Bytes)>,
     bytes: usize,
+    /// When the latest message arrived.
+    updated: Instant,
 }
 
 impl ResumableStreams {
@@ -86,6 +91,7 @@ impl ResumableStreams {
             count: 0,
             sent: VecDeque::new(),
             bytes: 0,
+            updated: Instant::now(),
         };
         let resumable = Arc::new(ResumableStream {
             number,
@@ -102,13 +108,35 @@ impl ResumableStreams {
 
     /// Replays a response after this event id. Returns `None` if it is no longer stored.
     pub fn resume(&self, event: &str) -> Option<BoxStream<'static, Bytes>> {
-        let (number, last) = event.split_once('/')?;
-        let number = number.parse::<u64>().ok()?;
-        let last = last.parse().ok()?;
+        let (number, last) = parse_event_id(event)?;
         let kept = self.kept.lock();
         let resumable = kept.iter().find(|resumable| resumable.number == number)?;
         Some(Arc::clone(resumable).after(last))
     }
+
+    /// Whether this event id belongs to a response of the session.
+    pub fn has_sent(&self, event: &str) -> bool {
+        let next = self.next.load(Ordering::Relaxed);
+        parse_event_id(event).is_some_and(|(number, _)| number < next)
+    }
+
+    /// Deletes the responses that have been complete for [`KEPT_FOR`].
+    pub fn remove_expired(&self, now: Instant) {
+        let is_expired = |state: &State| state.pieces.is_none() && state.updated + KEPT_FOR <= now;
+        // A locked stream is still being read.
+        self.kept.lock().retain(|stream| {
+            !stream
+                .state
+                .try_lock()
+                .is_ok_and(|state| is_expired(&state))
+        });
+    }
+}
+
+/// The numbers of a response and of its event.
+fn parse_event_id(event: &str) -> Option<(u64, u64)> {
+    let (response, event) = event.split_once('/')?;
+    Some((response.parse().ok()?, event.parse().ok()?))
 }
 
 impl ResumableStream {
@@ -142,6 +170,7 @@ impl State {
             }
         };
         self.count += 1;
+        self.updated = Instant::now();
         self.bytes += body.len();
         self.sent.push_back((self.count, body.clone()));
         while self.bytes > BYTES_MAX
@@ -228,6 +257,19 @@ mod tests {
                 .await;
             assert_eq!(matches!(reply.body, Body::Whole(_)), is_document);
         }
+    }
+
+    #[tokio::test]
+    async fn only_a_complete_response_expires() {
+        let streams = ResumableStreams::default();
+        let last = ReplyMessage::Last(StatusCode::OK, "{}".into());
+        assert_eq!(streams.begin(stream::iter([last]).boxed()).count().await, 2);
+        let _running = streams.begin(stream::pending().boxed());
+        streams.remove_expired(Instant::now());
+        assert!(streams.resume("0/0").is_some());
+        streams.remove_expired(Instant::now() + KEPT_FOR);
+        assert!(streams.resume("0/0").is_none() && streams.has_sent("0/0"));
+        assert!(streams.resume("1/0").is_some() && !streams.has_sent("2/0"));
     }
 
     #[tokio::test]

@@ -101,9 +101,12 @@ async fn keep_expiring(table: Weak<Table>, files: SessionFiles) {
             return;
         };
         table.remove_ended();
-        // A client with an open notification stream is not idle.
-        for session in table.all().iter().filter(|session| session.listens()) {
-            session.touch();
+        for session in table.all() {
+            session.streams.remove_expired(Instant::now());
+            // A client with an open notification stream is not idle.
+            if session.listens() {
+                session.touch();
+            }
         }
         let files = files.clone();
         tokio::task::spawn_blocking(move || files.remove_expired(SystemTime::now()));
