@@ -55,7 +55,7 @@ fn an_altered_log_in_the_database_fails_the_backup_and_is_repaired_in_place() {
         mesh.refuses_to_start().ended(1).stdout,
         "kgents audit repair",
     );
-    assert_eq!(mesh.json(&["audit", "repair"])["gap"], true);
+    assert_eq!(mesh.json(&["audit", "repair", "--yes"])["gap"], true);
     mesh.up();
     assert_gaps(&mesh, &["LOG_LOST"]);
     assert!(has_event(&mesh, &kept));

@@ -68,6 +68,21 @@ fn a_log_that_is_deleted_under_a_running_mesh_leaves_a_gap_after_a_kill() {
 }
 
 #[test]
+fn a_repair_gives_up_a_log_for_its_damaged_key_only_when_that_is_confirmed() {
+    let _folder = keep_state_in_folder();
+    let mut mesh = Mesh::start();
+    signed_call(&mesh);
+    mesh.stop();
+    fs::write(mesh.data().join("identity/audit-signer.key"), "cut").unwrap();
+    let refusal = mesh.cli(&["audit", "repair"]).ended(2).stderr;
+    assert_has(refusal, "audit-signer.key");
+    assert!(first_segment(&mesh).exists());
+    assert_eq!(mesh.json(&["audit", "repair", "--yes"])["records"], 0);
+    mesh.up();
+    assert_gaps(&mesh, &["LOG_LOST"]);
+}
+
+#[test]
 fn a_mesh_with_a_damaged_log_names_the_repair_which_keeps_the_earlier_records() {
     let _folder = keep_state_in_folder();
     let mut mesh = Mesh::start();
@@ -88,7 +103,9 @@ fn a_mesh_with_a_damaged_log_names_the_repair_which_keeps_the_earlier_records() 
         mesh.refuses_to_start().ended(1).stdout,
         "kgents audit repair",
     );
-    assert_eq!(mesh.json(&["audit", "repair"])["gap"], true);
+    assert_has(mesh.cli(&["audit", "repair"]).ended(2).stderr, "--yes");
+    assert!(fs::read(first_segment(&mesh)).unwrap() == damaged);
+    assert_eq!(mesh.json(&["audit", "repair", "--yes"])["gap"], true);
     let aside = mesh.data().join("audit.damaged/00000000000000000000.log");
     assert!(fs::read(aside).unwrap() == damaged);
     assert_has(

@@ -61,8 +61,12 @@ pub enum AuditCommand {
     ///
     /// Keeps the records before the damage, and moves the damaged files to `audit.damaged`. The next
     /// start records a GAP.
-    #[command(after_help = "Examples:\n  kgents audit repair")]
-    Repair,
+    #[command(after_help = "Examples:\n  kgents audit repair\n  kgents audit repair --yes")]
+    Repair {
+        /// Repair also if records must leave the trail
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
 /// `kgents requests …`

@@ -18,7 +18,7 @@ use crate::compression::SegmentFile;
 use crate::disk::{Disk, DiskFile, FsDisk, LOCK};
 use crate::error::{Error, Failure};
 use crate::keyring::{self, Keyring};
-use crate::keys::{Keys, NEXT_SIGNER_FILE, SIGNER_FILE};
+use crate::keys::{self, Keys, NEXT_SIGNER_FILE, SIGNER_FILE};
 use crate::segment::{Part, file_name, parse_name};
 use crate::verify::{FirstBad, verify_from};
 use intact::Intact;
@@ -105,6 +105,30 @@ fn is_damage(error: &io::Error) -> bool {
     )
 }
 
+/// The part of a damaged log that can stay; `None` if the log cannot be continued.
+fn find_intact(disk: &dyn Disk, keys: &Documents) -> Result<Option<Intact>, Error> {
+    match check_signer(disk, keys).and_then(|()| Intact::find(disk)) {
+        Err(error) => as_damage(error).map(|_| None),
+        intact => intact,
+    }
+}
+
+/// The expected result of [`repair`]. Changes nothing.
+///
+/// # Errors
+/// If the log cannot be read.
+pub fn preview(disk: &dyn Disk, keys: &Documents) -> Result<Option<Repaired>, Error> {
+    let Some(damage) = find_damage(disk, keys)? else {
+        return Ok(None);
+    };
+    let intact = find_intact(disk, keys)?;
+    Ok(Some(Repaired {
+        damage,
+        records: intact.as_ref().map_or(0, |intact| intact.records),
+        has_gap: intact.is_none_or(|intact| intact.is_cut),
+    }))
+}
+
 /// Repairs a log that no process has open; `None` if it is not damaged. `keys` has its secrets, and the
 /// original files go to the new folder `aside`. If the log cannot be continued, all its files go.
 ///
@@ -119,10 +143,7 @@ pub fn repair(
     let Some(damage) = find_damage(disk, keys)? else {
         return Ok(None);
     };
-    let intact = match check_signer(disk, keys).and_then(|()| Intact::find(disk)) {
-        Err(error) => as_damage(error).map(|_| None)?,
-        Ok(intact) => intact,
-    };
+    let intact = find_intact(disk, keys)?;
     let loss = format!(
         "the log was damaged, so records were set aside: `{}`: {}",
         damage.file, damage.why
@@ -149,6 +170,7 @@ pub fn repair(
     if !has_gap {
         anchor.note_loss(loss)?;
     }
+    files.remove_malformed_signer(keys)?;
     files.remove(|_| true)?;
     Ok(Some(Repaired {
         damage,
@@ -190,6 +212,18 @@ impl Files<'_> {
             self.save(&name)?;
             let removed = self.disk.remove(&name).and_then(|()| self.disk.sync_dir());
             removed.map_err(|error| Failure::new("remove", &name, error))?;
+        }
+        Ok(())
+    }
+
+    /// Sets a signing key aside that the new log could not start with.
+    fn remove_malformed_signer(&self, keys: &Documents) -> Result<(), Failure> {
+        let failed = |error| Failure::new("set aside", SIGNER_FILE, error);
+        if let Some(text) = keys.read(SIGNER_FILE).map_err(failed)?
+            && keys::decode(&text).is_none()
+        {
+            write(&self.aside, SIGNER_FILE, text.as_slice())?;
+            keys.remove(SIGNER_FILE).map_err(failed)?;
         }
         Ok(())
     }

@@ -121,7 +121,7 @@ fn mesh_access<'a>(command: &'a Command, current_dir: &Path) -> MeshAccess<'a> {
 const fn of_audit(command: &AuditCommand) -> MeshAccess<'static> {
     use AuditCommand as Audit;
     match command {
-        Audit::Tail(_) | Audit::Verify(_) | Audit::RotateKey | Audit::Repair => {
+        Audit::Tail(_) | Audit::Verify(_) | Audit::RotateKey | Audit::Repair { .. } => {
             MeshAccess::DataFolder
         }
         Audit::Search(_)

@@ -28,7 +28,7 @@ pub use import::import;
 pub(crate) use layout::RESOURCES_FILE;
 pub use layout::unfinished;
 pub(crate) use live::{copy_live_tables, stored_configuration};
-pub use repair::repair_log;
+pub use repair::{Repair, repair_log};
 pub(crate) use storage::RESOURCES;
 
 /// The result of a transfer.

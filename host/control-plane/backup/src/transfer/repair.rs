@@ -11,12 +11,22 @@ use super::leadership::Leadership;
 use crate::error::Error;
 use crate::swap::folder_for_damaged_log;
 
-/// Keeps the records before the first damage. Returns the result and the folder in `data_dir` with the
-/// damaged files; `None` if the log is not damaged.
+/// What [`repair_log`] did.
+#[derive(Debug)]
+pub enum Repair {
+    /// The log is not damaged.
+    Unneeded,
+    /// Records would leave the log, so nothing was changed.
+    Unconfirmed(Repaired),
+    /// The result, and the folder with the damaged files.
+    Done(Repaired, PathBuf),
+}
+
+/// Keeps the records before the first damage. Records leave the log only if that `is_confirmed`.
 ///
 /// # Errors
 /// If the folder is not a mesh's, a mesh is running, or a file cannot be read or written.
-pub fn repair_log(data_dir: &Path) -> Result<Option<(Repaired, PathBuf)>, Error> {
+pub fn repair_log(data_dir: &Path, is_confirmed: bool) -> Result<Repair, Error> {
     let state = State::of(data_dir)?;
     // Without its key, an auditor's copy would be set aside whole.
     let is_mesh = data_dir.join("identity").is_dir() && !data_dir.join("sidecar.json").exists();
@@ -31,6 +41,12 @@ pub fn repair_log(data_dir: &Path) -> Result<Option<(Repaired, PathBuf)>, Error>
     let keys = documents.folder("identity");
     let aside = folder_for_damaged_log(data_dir);
     let disk = state.writable_trail()?;
+    if !is_confirmed
+        && let Some(expected) = repair::preview(&*disk, &keys)?
+        && expected.has_gap
+    {
+        return Ok(Repair::Unconfirmed(expected));
+    }
     let repaired = repair::repair(&*disk, &keys, &Anchor::load(documents)?, &aside)?;
-    Ok(repaired.map(|repaired| (repaired, aside)))
+    Ok(repaired.map_or(Repair::Unneeded, |repaired| Repair::Done(repaired, aside)))
 }

@@ -65,7 +65,7 @@ pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failu
         }
         AuditCommand::Prove { event } => query::prove(&event, context).await,
         AuditCommand::RotateKey => rotate_key::run(context).await,
-        AuditCommand::Repair => repair::run(context),
+        AuditCommand::Repair { yes } => repair::run(context, yes),
     }
 }
 
