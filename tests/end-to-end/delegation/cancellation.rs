@@ -60,6 +60,14 @@ fn check_cascade(mesh: &Mesh, [planner, worker, clerk]: [&Relay; 3]) {
     until_tasks(worker, &["CANCELED", "CANCELED"]);
     until_tasks(clerk, &["CANCELED", "CANCELED", "WORKING"]);
     assert_eq!([1, 2].map(|index| ask_model(clerk, index)), [403, 200]);
+    until("the events of the mesh's own cancellations", || {
+        let mut events = mesh.trail();
+        events.retain(|event| {
+            let action = &event["spec"]["action"];
+            action["type"] == "CANCEL_TASK" && action["target"] == "clerk"
+        });
+        (events.len() == 2).then_some(())
+    });
     assert_eq!(
         say(&worker.client(&worker.baggage(1)), "helper", "on"),
         "DENIED"

@@ -3,7 +3,7 @@
 use kgents_tests::http::message;
 use kgents_tests::relay::Relay;
 use kgents_tests::{Agent, Client, Mesh, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::requests::{outline, text, why};
 use crate::delegation::setup;
@@ -151,4 +151,38 @@ fn a_call_that_a_sidecars_crash_cut_off_is_found_under_its_user() {
     let name = found[0]["metadata"]["name"].as_str().unwrap();
     assert_eq!(why(&mesh.client(), name)["event"], name);
     helper.release();
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_erasure_finds_a_cut_off_call_by_the_subject_on_its_agents_card() {
+    let agent = Agent::start();
+    let card = json!({
+        "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard",
+        "metadata": { "name": "parrot" },
+        "spec": {
+            "description": "Repeats.", "labels": { "kgents.io/subject": "ann" }, "skills": [{ "id": "say" }],
+            "interfaces": [{ "url": format!("http://{}/rpc", agent.address()) }],
+        },
+    });
+    let mut setup = setup("", "");
+    let file = ("agents/parrot.yaml".to_owned(), card.to_string());
+    setup.files.push(file);
+    let mut mesh = Mesh::with(setup);
+    let _call = mesh
+        .client_of("ada")
+        .rpc_request("/agents/parrot", "SendMessage", &message("hold"))
+        .start();
+    until("the call", || {
+        agent
+            .seen()
+            .into_iter()
+            .find(|it| it.text().contains("hold"))
+    });
+    mesh.kill();
+    mesh.up();
+    let found = until_found(&mesh, &[], 1);
+    assert!(found[0]["spec"]["processing"]["subject"].is_string());
+    let erased = mesh.json(&["compliance", "erase", "--subject", "ann"]);
+    assert_eq!(erased["clusters"][0]["events"], 1, "{erased}");
 }

@@ -68,7 +68,7 @@ impl Journal {
         }
         let own = state.open.keys().filter(|it| !state.standbys.serves(it));
         let account = StandbyAccount {
-            open: own.map(ToString::to_string).collect(),
+            open: own.chain(&state.running).map(ToString::to_string).collect(),
             seen_ms: self.clock.now_ms(),
             ..StandbyAccount::default()
         };

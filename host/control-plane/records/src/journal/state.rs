@@ -24,6 +24,8 @@ pub(super) struct JournalState {
     pub ledger: Ledger,
     /// Reservations of calls in flight, by event id.
     pub open: foldhash::HashMap<SmolStr, Reservation>,
+    /// The events of this process's calls in flight, also of those without a reservation.
+    pub running: foldhash::HashSet<SmolStr>,
     pub sidecars: BTreeMap<String, SidecarAccount>,
     /// By the name of a sidecar's identity. It is not stored, and begins with this process.
     pub arrears: foldhash::HashMap<String, (Principal, Arrears)>,
@@ -84,7 +86,14 @@ impl JournalState {
         effects: &RecordEffects,
     ) -> Result<LogPosition, Failure> {
         let Some(origin) = &effects.standby else {
-            return self.append(log, record);
+            let Record::Intent(intent) = &record else {
+                self.running.remove(record.event());
+                return self.append(log, record);
+            };
+            let event = intent.event.clone();
+            let position = self.append(log, record)?;
+            self.running.insert(event);
+            return Ok(position);
         };
         let noted = noted(&record, effects);
         let position = self.append_with(self.tenant(&record), || log.append_to_batch(record))?;

@@ -191,6 +191,10 @@ pub(crate) async fn find(
                 break;
             }
         }
+        // Only the follower knows the calls that were cut off, and it first reads the older records.
+        if matches.len() < limit && after <= follower.old_records {
+            found.complete &= follower.state.lock().next >= follower.old_records;
+        }
         let cut_off = cut_off_calls(&handles, &follower, after..found.next);
         matches.extend(cut_off.into_iter().filter(|(_, event)| is_match(event)));
         matches.sort_by(|(index, event), (other_index, other)| {

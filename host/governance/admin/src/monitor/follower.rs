@@ -51,7 +51,7 @@ pub(crate) struct Follower {
     pub stats: Arc<kgents_stats::Counter>,
     pub anomalies: Family<[(&'static str, String); 1], Counter>,
     /// Number of records in the trail at startup. Their anomalies are not reported again.
-    old_records: u64,
+    pub old_records: u64,
 }
 
 /// The data that only a batch uses.

@@ -1,5 +1,6 @@
 //! Reads the signed events of verified trails, in order.
 
+use std::collections::HashSet;
 use std::ops::Range;
 
 use jiff::Timestamp;
@@ -41,8 +42,11 @@ impl Trails {
             scanner.read(self, trail, 0..u64::MAX, &mut visit)?;
             let (source, checkpoint) = trail;
             if source.has_crashed() {
-                let is_own = |intent: &Intent| intent.sidecar().is_none();
-                scanner.gaps.interrupt(checkpoint.size, is_own);
+                let ended = ended_calls(source, checkpoint.size)?;
+                let is_cut_off = |intent: &Intent| {
+                    intent.sidecar().is_none() && !ended.contains(intent.event.as_str())
+                };
+                scanner.gaps.interrupt(checkpoint.size, is_cut_off);
             }
             let mut cut_off: Vec<_> = scanner.gaps.cut_off().collect();
             cut_off.sort_by_key(|(index, intent)| (*index, intent.timestamp_ms, &intent.event));
@@ -74,6 +78,15 @@ impl Trails {
         }
         Ok(missing)
     }
+}
+
+/// The events among the unsigned records from `first` on, which a crash may have left torn.
+fn ended_calls(source: &Trail, first: u64) -> Result<HashSet<String>, Error> {
+    let records = source.replay(Position::at(first))?.map_while(Result::ok);
+    let outcomes = records.filter(|(_, record)| matches!(record, Record::Outcome(_)));
+    Ok(outcomes
+        .map(|(_, record)| record.event().to_owned())
+        .collect())
 }
 
 impl Scanner {

@@ -150,6 +150,16 @@ async fn inherited_caps_outlast_a_leader_that_is_killed_after_a_checkpoint() {
 }
 
 #[tokio::test]
+async fn a_call_without_a_reservation_is_cut_off_when_its_former_leader_falls_silent() {
+    let storage = Storage::new();
+    let cap = cap();
+    let first = storage.lead();
+    intend(&first, &cap);
+    hand_over(&first, "first", &cap).await;
+    assert_eq!(storage.lead().expire_standbys(0), ["late"]);
+}
+
+#[tokio::test]
 async fn a_leader_passes_on_the_caps_of_calls_that_were_never_announced_to_it() {
     let storage = Storage::new();
     let cap = cap();

@@ -281,6 +281,13 @@ impl Exchange {
             Step::MaskedValues.report(storing.await)?;
         }
 
+        // The intent has the input's hash, which must be under the subject's key.
+        if let Some(agent) = C::agent(&target) {
+            self.note_card_subject(&mut interaction.context, principal, agent, call.get())
+                .await
+                .map_err(|failure| Step::Intent.log_refused(failure.into()))?;
+        }
+
         let mut reserved = None;
         if case.needs(Step::Budget) {
             let reserving = callee.reserve(self.reserver(interaction), &target);

@@ -183,8 +183,10 @@ impl Exchange {
             result.success = tracing::field::Empty,
             result.tokens = tracing::field::Empty,
         );
-        self.note_card_subject(&mut interaction.context, principal, agent, call)
-            .await?;
+        if interaction.context.processing.subject.is_none() {
+            self.note_card_subject(&mut interaction.context, principal, agent, call)
+                .await?;
+        }
         note_sent(
             &self.region,
             &mut interaction.context.processing,

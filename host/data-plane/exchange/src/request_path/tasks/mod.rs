@@ -43,6 +43,8 @@ impl Exchange {
         if call.operation.streams() && !agent.card.streaming {
             return Err(no_streams(&agent).hint("poll the task with GetTask"));
         }
+        self.note_card_subject(&mut interaction.context, principal, &agent, call)
+            .await?;
         self.intend(interaction).await?;
         self.begin_response_rules(interaction, principal, call);
         if let Operation::SubscribeToTask(task) = &call.operation

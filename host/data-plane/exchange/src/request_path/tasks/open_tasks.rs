@@ -1,13 +1,15 @@
 //! Asks agents about the tasks that keep chains open, and cancels those that must end.
 
-use crate::request_path::Exchange;
-use kgents_ports::{blocking, bug};
+use crate::request_path::{Exchange, Notice};
+use kgents_audit::DecisionOutcome;
+use kgents_ports::{Effects, blocking, bug};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use kgents_mcp::exchange_adapter::USER_TOKEN;
+use kgents_types::audit::ActionType;
 use kgents_types::{Failure, FailureKind, Operation, Payload, ResultMetadata, TaskCall};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
@@ -99,10 +101,14 @@ impl Exchange {
     async fn cancel(&self, call: Arc<OpenCall>) -> Option<(Token, Option<UserToken>)> {
         let task = call.task()?;
         let user_token = call.user_token();
-        match self
-            .ask(&call, task, Operation::CancelTask, CANCEL_TIMEOUT)
-            .await
-        {
+        let asked = self
+            .ask(&call, task.clone(), Operation::CancelTask, CANCEL_TIMEOUT)
+            .await;
+        let failure = asked.as_ref().err();
+        if !failure.is_some_and(|failure| failure.is_undelivered) {
+            self.note_cancellation(&call, task, failure);
+        }
+        match asked {
             Err(failure) if lacks_user_token(&failure) => {
                 let agent = &call.callee.name;
                 tracing::warn!(
@@ -126,6 +132,23 @@ impl Exchange {
             _ => {}
         }
         Some((call.token, user_token))
+    }
+
+    /// Audits a cancellation that an agent got from the mesh. It follows the call, since a failing
+    /// disk must not keep a stopped request running.
+    fn note_cancellation(&self, call: &OpenCall, task: String, failure: Option<&Failure>) {
+        let caller = call.hop.callers.last();
+        let mut event = self.event(Notice {
+            kind: ActionType::CancelTask,
+            svid: caller.map_or("", |caller| caller.svid()),
+            target: &call.callee.name,
+            operation: "the mesh cancelled a task of a stopped request or a cancelled task",
+            outcome: failure.map_or(DecisionOutcome::Allowed, |_| DecisionOutcome::Failed),
+            reason: failure.map(|failure| failure.codes().reason.into()),
+        });
+        event.spec.processing.task = Some(task);
+        // The adapter logs a failure.
+        let _ = self.audit.conclude(event, Effects::default());
     }
 
     /// Sends a task operation as the call's caller. It is the mesh's own, so no policy applies.

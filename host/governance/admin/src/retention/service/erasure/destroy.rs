@@ -3,14 +3,14 @@
 //! INVARIANT: every step is idempotent, and the subject's addresses and key are deleted last. After a
 //! crash, the next attempt therefore finds the subject again, and finishes the work.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::callers::Callers;
 use crate::context::unavailable;
 use kgents_audit::event::Spec;
-use kgents_audit::{Position, Record};
+use kgents_audit::{AgentAuditEvent, Position, Record};
 use kgents_codecs::card::declarations::SUBJECT_LABEL;
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
@@ -183,56 +183,70 @@ pub(super) fn find(
     subjects: &Identifiers,
     found: &mut Found,
 ) -> Result<(), Failure> {
-    let directory = handles.registry.directory();
+    let mut unfinished = HashMap::new();
     for item in handles.log.replay(Position::START) {
-        let (_, Record::Outcome(outcome)) = item.map_err(unavailable)? else {
-            continue;
-        };
-        let chain = outcome.event.metadata.chain.as_ref();
+        match item.map_err(unavailable)?.1 {
+            Record::Outcome(outcome) => {
+                unfinished.remove(&outcome.event.metadata.name);
+                found.add(handles, subjects, *outcome.event);
+            }
+            Record::Intent(intent) => {
+                unfinished.insert(intent.event.clone(), intent);
+            }
+        }
+    }
+    // A crash has cut these calls off, or they are running.
+    for intent in unfinished.values() {
+        let event = intent.interrupted_event(handles.context.cluster());
+        found.add(handles, subjects, event);
+    }
+    Ok(())
+}
+
+impl Found {
+    fn add(&mut self, handles: &Handles, subjects: &Identifiers, event: AgentAuditEvent) {
+        let chain = event.metadata.chain.as_ref();
         let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
         let is_delegated = origin.is_some_and(|origin| subjects.ids.contains(origin.svid.as_str()));
-        let name = outcome.event.metadata.name.to_string();
-        let spec = outcome.event.spec;
+        let name = event.metadata.name.to_string();
+        let spec = event.spec;
         let is_own = subjects.ids.contains(spec.agent.svid.as_str());
         let is_about = subjects.has_pseudonym(spec.processing.subject.as_ref());
         if spec.action.kind == ActionType::Emit && (is_about || is_own) {
-            found
-                .emissions
+            self.emissions
                 .extend(during(&spec).map(|during| (spec.agent.name.to_string(), during)));
         }
         if is_about || is_own || is_delegated {
-            found.calls.insert(name.clone());
+            self.calls.insert(name.clone());
         }
         if is_delegated {
             let caller = spec.agent.svid.to_string();
-            found
-                .delegated
+            self.delegated
                 .extend(during(&spec).map(|during| (caller.clone(), during)));
             // The history has the text under the key of the calling agent.
-            found.callers.insert(caller);
+            self.callers.insert(caller);
         }
         if is_about || is_delegated {
             let task = spec.processing.task.clone();
-            found
-                .tasks
+            self.tasks
                 .extend(task.map(|task| (task, spec.action.target.to_string())));
         }
         if !is_about {
-            continue;
+            return;
         }
-        found.approvals.extend(spec.action.approval.clone());
+        self.approvals.extend(spec.action.approval.clone());
         // A card's subject label applies only after routing. By then the history has stored the
         // text under the caller's key.
+        let directory = handles.registry.directory();
         let may_be_labelled = directory
             .agent(&spec.action.target)
             .is_none_or(|agent| agent.card.labels.contains_key(SUBJECT_LABEL));
         if may_be_labelled && spec.action.kind == ActionType::Invoke && spec.action.target != "mesh"
         {
-            found.callers.insert(spec.agent.svid.into());
+            self.callers.insert(spec.agent.svid.into());
         }
-        found.events.insert(name);
+        self.events.insert(name);
     }
-    Ok(())
 }
 
 fn is_during(calls: &[(String, RangeInclusive<u64>)], caller: &str, at_ms: u64) -> bool {
