@@ -9,7 +9,7 @@ mod url;
 
 use std::ops::Range;
 
-pub(crate) use arguments::{argument_host, call_hosts};
+pub(crate) use arguments::{argument_host, call_hosts, is_edit};
 
 /// A host as an address names it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -82,15 +82,17 @@ impl Pairings {
         Ok(pairings)
     }
 
-    /// Whether the value of the placeholder with this key may go to `host`.
-    pub fn pairs(&self, key: &str, host: &Host) -> bool {
+    /// Whether the value of the placeholder with this key may go to `host`. An edit of a file may repeat
+    /// any address that the value stood in.
+    pub fn pairs(&self, key: &str, host: &Host, is_edit: bool) -> bool {
         let places = self.places.get(key).into_iter().flatten();
         let mut places = places.filter_map(|(index, range)| Some((self.texts.get(*index)?, range)));
         let is_requested = host.is_connection && self.is_named_by_user(host);
         places.any(|(text, range)| {
             let place = Place::of(&text.text, range);
             let is_moved = is_requested && place.hosts().any(|own| are_siblings(&own, host));
-            is_moved || (place.pairs(&host.name) && !self.is_echo(text, host))
+            let is_repeated = is_edit && place.hosts().any(|own| own.name == host.name);
+            is_moved || is_repeated || (place.pairs(&host.name) && !self.is_echo(text, host))
         })
     }
 

@@ -5,7 +5,7 @@
 //!
 //! INVARIANT: traces are stored, so no release may change how a [`Key`] is derived or used.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::Hasher as _;
 use std::ops::Range;
 use std::sync::Arc;
@@ -176,8 +176,10 @@ impl Recall {
     pub fn remember(&mut self, traces: Vec<Trace>, subject: Option<&str>, now_ms: u64) -> Vec<u64> {
         let subject = subject.map(Arc::from);
         let mut changed = Vec::new();
+        let mut added = HashSet::new();
         for mut trace in traces {
             let known = self.traces.get(&trace.hash);
+            added.extend(known.is_none().then_some(trace.hash));
             let is_only_subject = known.is_none_or(|known| known.subject == subject);
             trace.subject = subject.clone().filter(|_| is_only_subject);
             trace.used_ms = known.map_or(now_ms, |known| known.used_ms);
@@ -189,6 +191,8 @@ impl Recall {
             self.insert(trace);
         }
         changed.extend(self.shrink_to(Self::VALUES_MAX));
+        // A value that is evicted at once was never stored.
+        changed.retain(|id| self.traces.contains_key(id) || !added.contains(id));
         changed
     }
 

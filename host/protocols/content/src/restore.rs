@@ -41,8 +41,8 @@ pub struct Restorer {
     masks: Arc<Masks>,
     /// Read when the answer first has a value in an address.
     pairings: Option<Pairings>,
-    /// Whether a value may go to a host, by its placeholder's key.
-    decisions: HashMap<(String, Host), bool>,
+    /// Whether a value may go to a host, by its placeholder's key and whether the text is an edit.
+    decisions: HashMap<(String, Host, bool), bool>,
 }
 
 /// One text of a scan.
@@ -156,19 +156,22 @@ impl Restorer {
             }
         }
         let key = placeholder::key(placeholder);
+        let is_edit = address::is_edit(scanned.source);
         let mut hosts = hosts.into_iter();
-        match hosts.find(|host| !is_trusted(&masking, host) && !self.pairs(&key, host)) {
+        match hosts.find(|host| !is_trusted(&masking, host) && !self.pairs(&key, host, is_edit)) {
             Some(host) => Err(Obstacle::Host(masking, host.name)),
             None => Ok(value),
         }
     }
 
-    fn pairs(&mut self, key: &str, host: &Host) -> bool {
+    fn pairs(&mut self, key: &str, host: &Host, is_edit: bool) -> bool {
         // The request has been read before. If that failed now, it would pair nothing.
         let read = || Pairings::of(&self.masks.requests).unwrap_or_default();
         let pairings = self.pairings.get_or_insert_with(read);
-        let decision = self.decisions.entry((key.to_owned(), host.clone()));
-        *decision.or_insert_with(|| pairings.pairs(key, host))
+        let decision = self
+            .decisions
+            .entry((key.to_owned(), host.clone(), is_edit));
+        *decision.or_insert_with(|| pairings.pairs(key, host, is_edit))
     }
 }
 

@@ -26,6 +26,8 @@ const IDENTIFIER_WORDS: [&str; 12] = [
     "id", "ids", "sid", "ref", "sha", "commit", "revision", "account", "project", "workspace",
     "bucket", "host",
 ];
+/// Parts of the names of headers that say what a call is about.
+const SCOPE_WORDS: [&str; 5] = ["project", "workspace", "account", "organization", "tenant"];
 /// These separate the words of JSON and of a shell command.
 const SEPARATORS: &str = "\"'`,{}[]()<>";
 
@@ -43,6 +45,13 @@ pub(super) fn in_setting(name: &str, value: &str) -> Vec<String> {
         found.extend(lines.map(str::to_owned));
     }
     found
+}
+
+/// Whether a header has a URL or an ID that results are expected to repeat.
+pub(super) fn is_setting(name: &str, value: &str) -> bool {
+    let lower = name.to_ascii_lowercase();
+    let is_scope = SCOPE_WORDS.iter().any(|word| lower.contains(word));
+    !is_secret_name(name) && (is_url(value) || is_scope)
 }
 
 /// The credentials in a program's arguments.

@@ -52,6 +52,9 @@ enum Place {
 #[derive(Clone, Default)]
 pub struct Secrets(Vec<(Arc<str>, Place)>);
 
+/// The first words of credentials, unlike that of a stand-in such as `not needed`.
+const SCHEMES: [&str; 5] = ["bearer", "basic", "token", "key", "apikey"];
+
 impl Secrets {
     /// The credentials in a URL's userinfo, path and query.
     #[must_use]
@@ -69,7 +72,8 @@ impl Secrets {
             _ => ("", credential),
         };
         self.add_spellings(token);
-        if !scheme.is_empty() && is_ordinary(token) {
+        let is_scheme = SCHEMES.iter().any(|own| scheme.eq_ignore_ascii_case(own));
+        if is_scheme && is_ordinary(token) {
             self.add_spellings(credential);
         }
         if scheme.eq_ignore_ascii_case("basic")
@@ -84,7 +88,7 @@ impl Secrets {
 
     /// Adds the value of a configured header. One that is written out may be a mere setting.
     pub fn add_header(&mut self, header: &HeaderCredential, value: &str) {
-        if header.value.as_deref() != Some(value) {
+        if header.value.as_deref() != Some(value) && !detect::is_setting(&header.name, value) {
             self.add(value);
         }
         self.add_setting(&header.name, value);
@@ -211,10 +215,12 @@ impl Secrets {
         payload
     }
 
-    /// Masks the credentials in a fetched card, except in its endpoints.
+    /// Masks the credentials in a fetched card, except in its endpoints. A signed card stays as its
+    /// publisher wrote it, since any change would void the signature.
     #[must_use]
     pub fn mask_card(&self, card: Payload) -> Payload {
-        let Some(masked) = self.masked(Place::Result, card.as_bytes()) else {
+        let masked = self.masked(Place::Result, card.as_bytes());
+        let Some(masked) = masked.filter(|_| card.member("signatures").is_none()) else {
             return card;
         };
         let endpoints = ENDPOINT_FIELDS.map(|name| (name, card.member(name)));

@@ -128,6 +128,27 @@ fn a_credential_is_masked_across_parts_and_in_the_original_bytes() {
 }
 
 #[test]
+fn a_signed_card_stays_as_it_is() {
+    let url = "https://a.example/agents/65f1c2a9b3d4e5f6a7b8c9d0";
+    let card = Payload::of(&json!({"iconUrl": format!("{url}/icon"), "signatures": [{}]}));
+    assert_eq!(Secrets::of_url(url).mask_card(card.clone()), card);
+}
+
+#[test]
+fn a_stand_in_for_a_key_and_the_settings_in_headers_stay_in_results() {
+    let text = json!({"text": "a key is not needed"});
+    assert_eq!(masked(&of("not needed"), &text), text);
+    for (name, value, is_setting) in [
+        ("X-Grafana-URL", "https://grafana.example", true),
+        ("X-Project-Id", "shop-production", true),
+        ("X-Project-Key-Secret", "shop-production", false),
+        ("X-Session-Id", "shop-production", false),
+    ] {
+        assert_eq!(super::detect::is_setting(name, value), is_setting, "{name}");
+    }
+}
+
+#[test]
 fn a_card_keeps_a_secret_only_in_its_endpoints() {
     let url = format!("https://a.example/rpc?key={PLAIN}");
     let secrets = Secrets::of_url(&url);

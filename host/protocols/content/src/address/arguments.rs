@@ -2,7 +2,7 @@
 //! this goes by the usual names of arguments.
 
 use super::{Host, command, is_one_of, url};
-use crate::Source;
+use crate::{Section, Source};
 
 /// How the names of arguments with a URL or a domain end.
 const ADDRESS_ENDINGS: &str =
@@ -11,6 +11,8 @@ const ADDRESS_ENDINGS: &str =
 const HOST_ENDINGS: &str = "host hosts hostname";
 /// How the names of an editing tool's texts begin.
 const EDIT_PREFIXES: &str = "old new content replace";
+/// Parts of the names of tools that edit files.
+const EDIT_TOOLS: &str = "edit write patch replace create_file";
 const COMMAND_NAMES: &str = "command commands cmd commandline command_line script code args argv";
 /// Parts of the names of tools whose input is a command.
 const SHELL_TOOLS: &str = "bash shell exec terminal python";
@@ -19,6 +21,19 @@ const SHELLS: &str = "bash sh zsh pwsh powershell";
 fn name(source: &Source) -> String {
     let [name, _] = &source.names;
     name.as_deref().unwrap_or_default().to_ascii_lowercase()
+}
+
+/// Whether a text is the old or new content of a file, in a call of an editing tool.
+pub(crate) fn is_edit(source: &Source) -> bool {
+    let Section::ToolCall(tool) = &source.section else {
+        return false;
+    };
+    let tool = tool.to_ascii_lowercase();
+    let name = name(source);
+    let is_content = tool == "apply_patch"
+        || name == "file_text"
+        || EDIT_PREFIXES.split(' ').any(|own| name.starts_with(own));
+    is_content && EDIT_TOOLS.split(' ').any(|own| tool.contains(own))
 }
 
 /// Returns the host of an argument that is an address, by its name or by being one URL.

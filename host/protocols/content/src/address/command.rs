@@ -78,13 +78,19 @@ impl Command<'_> {
                 if has_client && nesting < NESTING_MAX {
                     add_script_hosts(word, nesting + 1, hosts);
                 }
-            } else if has_program && !FILE_OPTIONS.split(' ').any(|own| own == previous) {
+            } else if has_program && !is_file(previous, word) {
                 hosts.extend(bare_host(word));
             }
             has_program |= is_client(program_name(word));
             previous = word;
         }
     }
+}
+
+/// Whether the word after an option names a file, as in `-o out.json` or `-F report=@report.zip`.
+fn is_file(option: &str, word: &str) -> bool {
+    let is_upload = matches!(option, "-F" | "--form") && word.contains("=@");
+    is_upload || FILE_OPTIONS.split(' ').any(|own| own == option)
 }
 
 fn is_client(word: &str) -> bool {
