@@ -133,8 +133,11 @@ fn with_a_certificate_cards_and_the_gateway_use_https() {
     let url = r#""https://kgents.default.svc.cluster.local:8420""#;
     let direct = render("spinkube.serve=false").unwrap();
     assert!(direct.contains(&format!(r#""public_url": {url}"#)));
-    let refusal = render("spinkube.serve=true").unwrap_err();
-    assert!(refusal.contains("spinkube.caCertSecret"), "{refusal}");
+    assert!(direct.contains("name: https, appProtocol: https"));
+    for gateway in ["spinkube.enabled=true", "spinkube.serve=true"] {
+        let refusal = render(gateway).unwrap_err();
+        assert!(refusal.contains("spinkube.caCertSecret"), "{refusal}");
+    }
     let served = render(&format!(
         "{INGRESS},spinkube.serve=true,spinkube.caCertSecret=ca"
     ))

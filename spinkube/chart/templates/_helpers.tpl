@@ -154,9 +154,9 @@ http{{ if include "kgents.requiresTls" . }}s{{ end }}://kgents.{{ include "kgent
 {{- $defaults := dict "public_url" (include "kgents.serviceUrl" .) -}}
 {{- if .Values.spinkube.serve -}}
 {{- $_ := set $defaults "public_url" (printf "http://kgents-gateway.%s" (include "kgents.domain" .)) -}}
-{{- if and (include "kgents.requiresTls" .) (not (and .Values.mesh.tls.certificate .Values.spinkube.caCertSecret)) -}}
-{{- fail (printf "the gateway cannot verify the nucleus; set mesh.tls.certificate to one for kgents.%s and add its CA to spinkube.caCertSecret, or unset spinkube.serve or mesh.tls" (include "kgents.domain" .)) -}}
 {{- end -}}
+{{- if and (include "kgents.hasSpinKube" .) (include "kgents.requiresTls" .) (not (and .Values.mesh.tls.certificate .Values.spinkube.caCertSecret)) -}}
+{{- fail (printf "the gateway cannot verify the nucleus; set mesh.tls.certificate to one for kgents.%s and add its CA to spinkube.caCertSecret, or turn off spinkube or mesh.tls" (include "kgents.domain" .)) -}}
 {{- end -}}
 {{- with include "kgents.publicUrl" . -}}
 {{- $_ := set $fixed "public_url" . -}}

@@ -53,7 +53,8 @@ spec:
   selector:
     {{- include "kgents.selector" "nucleus" | nindent 4 }}
   ports:
-    - { name: http, port: 8420, targetPort: http }
+    {{- /* Traefik reads the protocol from the port's name. */}}
+    - { name: http{{ if include "kgents.requiresTls" . }}s, appProtocol: https{{ end }}, port: 8420, targetPort: http }
 ---
 apiVersion: v1
 kind: Service

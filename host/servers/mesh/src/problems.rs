@@ -297,6 +297,18 @@ impl Inspector {
                 "restart the mesh",
             ));
         }
+        let public_url = started_with.public_url.as_ref();
+        if started_with.tls.is_required()
+            && public_url.is_some_and(|url| url.get().starts_with("http://"))
+        {
+            let message =
+                "`public_url` is an http URL, but the mesh refuses plain HTTP from other machines";
+            problems.push(warning(
+                Subject::Settings,
+                message.to_owned(),
+                "change `public_url` to https",
+            ));
+        }
         let directory = self.registry.directory();
         for card in folder::read_cards(dir, started_with).unwrap_or_default() {
             match &card {

@@ -123,7 +123,9 @@ fn reached_at(config: &Config, listen: SocketAddr) -> Option<String> {
     if let Some(url) = &config.mesh.public_url {
         return Some(url.get().to_owned());
     }
-    (!listen.ip().is_unspecified()).then(|| format!("http://{listen}"))
+    let is_tls = config.mesh.tls.is_required() && !listen.ip().is_loopback();
+    let scheme = if is_tls { "https" } else { "http" };
+    (!listen.ip().is_unspecified()).then(|| format!("{scheme}://{listen}"))
 }
 
 fn locality(config: &Config) -> kgents_routing::pipeline::Locality {

@@ -27,7 +27,10 @@ pub(crate) fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, 
 pub(crate) fn base_urls(config: &Config, listen: SocketAddr) -> Vec<String> {
     match &config.mesh.public_url {
         Some(url) => vec![url.get().trim_end_matches('/').to_owned()],
-        None => addresses(listen),
+        None if config.mesh.tls.is_required() => {
+            [addresses("http", listen), addresses("https", listen)].concat()
+        }
+        None => addresses("http", listen),
     }
 }
 
@@ -67,12 +70,12 @@ pub fn trusted_signers(cards: &Cards, mesh_dir: Option<&Path>) -> Result<Vec<Sig
 
 /// Returns the listener's URL and its loopback aliases. Any other host name must be set as
 /// `public_url`, since a caller can forge the `Host` header.
-fn addresses(listen: SocketAddr) -> Vec<String> {
+fn addresses(scheme: &str, listen: SocketAddr) -> Vec<String> {
     let port = listen.port();
-    let mut addresses = vec![format!("http://{listen}")];
+    let mut addresses = vec![format!("{scheme}://{listen}")];
     if listen.ip().is_loopback() || listen.ip().is_unspecified() {
         addresses.extend(
-            ["127.0.0.1", "localhost", "[::1]"].map(|host| format!("http://{host}:{port}")),
+            ["127.0.0.1", "localhost", "[::1]"].map(|host| format!("{scheme}://{host}:{port}")),
         );
     }
     addresses
@@ -107,7 +110,7 @@ mod tests {
 
     #[test]
     fn cards_are_signed_for_no_address_that_a_caller_made_up() {
-        let of = |listen: &str| addresses(listen.parse().unwrap());
+        let of = |listen: &str| addresses("http", listen.parse().unwrap());
         assert!(of("127.0.0.1:1").contains(&"http://localhost:1".to_owned()));
         assert!(of("0.0.0.0:1").contains(&"http://127.0.0.1:1".to_owned()));
         assert_eq!(of("10.0.0.1:1"), ["http://10.0.0.1:1"]);
