@@ -22,8 +22,8 @@ use world::{CALLERS, Process, SIDECARS, World};
 /// What a call reserves and uses.
 const TOKENS: u64 = 100;
 const BUDGET_PER_STEP: u64 = 20_000;
-/// The most that a killed sidecar forfeits: what is not durable yet, and its one call in flight.
-const KILL_FORFEIT_MAX: u64 = 3_200 + TOKENS;
+/// The most that a killed sidecar forfeits: its one call in flight.
+const KILL_FORFEIT_MAX: u64 = TOKENS;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {

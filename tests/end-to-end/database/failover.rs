@@ -11,7 +11,8 @@ use super::{SPEND, SetOnDrop, TOKENS, Task, arrivals, call, leads, occurrences, 
 use crate::routing::{Agents, FLIGHTS, HOTELS, turn};
 
 /// What a data folder may hold when the state is in a database.
-const LOCAL_FILES: [&str; 18] = [
+const LOCAL_FILES: [&str; 19] = [
+    ".audit-anchor.json",
     ".configuration",
     ".configuration.json",
     ".last-run.json",

@@ -69,7 +69,7 @@ fn each_change_of_the_folders_policies_is_one_event_also_while_stopped_and_after
         save(&mesh, text);
         until("the reload", || {
             let active = mesh.admin_client().get("/policies").json();
-            ((active["problems"] == json!([])) == is_valid).then_some(())
+            (active["problems"].as_array().unwrap().is_empty() == is_valid).then_some(())
         });
     }
     mesh.restart();

@@ -9,9 +9,6 @@ use kgents_tests::{Mesh, Setup, Sidecar, until};
 use super::{Pair, event_of, is_answered, setup};
 use crate::disk::SmallDisk;
 
-/// The documented cost of a kill without calls in flight.
-const KILL_TOKENS: u64 = 3200;
-
 fn used(mesh: &Mesh) -> u64 {
     let listed = mesh.json(&["budget", "list"]);
     listed["budgets"][0]["used"].as_u64().unwrap()
@@ -50,8 +47,8 @@ fn a_killed_sidecar_settles_its_lease_from_its_log() {
         pair.planner.up();
     }
     pair.planner.stop();
-    assert_eq!(total(&pair.mesh, "forfeitedTokens"), 3 * KILL_TOKENS);
-    assert_eq!(used(&pair.mesh), 40_000 + 3 * KILL_TOKENS);
+    assert_eq!(total(&pair.mesh, "forfeitedTokens"), 0);
+    assert_eq!(used(&pair.mesh), 40_000);
 }
 
 #[test]
@@ -68,10 +65,10 @@ fn a_lease_that_was_written_off_is_refunded_after_a_restart_of_the_nucleus() {
     pair.mesh.up();
     pair.planner.up();
     pair.planner.stop();
-    assert_eq!(used(&pair.mesh), 2000 + KILL_TOKENS);
+    assert_eq!(used(&pair.mesh), 2000);
     pair.mesh.kill();
     pair.mesh.up();
-    assert_eq!(used(&pair.mesh), 2000 + KILL_TOKENS);
+    assert_eq!(used(&pair.mesh), 2000);
 }
 
 #[test]

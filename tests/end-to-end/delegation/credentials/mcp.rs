@@ -60,12 +60,12 @@ fn an_agents_one_mcp_session_has_a_token_and_an_upstream_session_for_each_user()
     }
     say(&mesh.client_of("local"), "planner", "task");
     for (index, expected) in [
-        (0, "Bearer ada-for-drive"),
-        (1, "Bearer bob-for-drive"),
+        (0, "Bearer *** is ada"),
+        (1, "Bearer *** is bob"),
         (2, "refused to exchange"),
         (3, "rejected the user's token"),
         (4, "has no user's OAuth token"),
-        (0, "Bearer ada-for-drive"),
+        (0, "Bearer *** is ada"),
     ] {
         let call = json!({"name": "whoami", "arguments": {}});
         let answer = legacy(&in_session(&planner.baggage(index)), "tools/call", call);
@@ -106,5 +106,5 @@ fn a_server_that_lists_no_tools_without_a_token_can_still_be_called_by_a_user() 
     assert_has(list(&ada), "whoami");
     let call = json!({"name": "whoami", "arguments": {}});
     let answer = ada.mcp(DRIVE, "tools/call", &call).send();
-    assert_has(answer.text(), "Bearer ada-for-drive");
+    assert_has(answer.text(), "Bearer *** is ada");
 }

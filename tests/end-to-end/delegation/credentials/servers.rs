@@ -97,8 +97,8 @@ fn issue(request: &Received, reply: &mut Reply) {
     reply.json(&json!({"access_token": token, "token_type": "Bearer", "expires_in": seconds}));
 }
 
-/// Starts a server with sessions, whose tool `whoami` returns the `Authorization` header. It
-/// refuses requests without that header, and those of `mallory`.
+/// Starts a server with sessions, whose tool `whoami` returns the `Authorization` header and the
+/// token's user. It refuses requests without that header, and those of `mallory`.
 pub fn mcp_server() -> Scripted {
     let sessions = AtomicU32::new(0);
     Scripted::start(move |request, reply| {
@@ -117,7 +117,11 @@ pub fn mcp_server() -> Scripted {
             "tools/list" => json!({"tools": [
                 {"name": "whoami", "description": "Names the user", "inputSchema": {"type": "object"}},
             ]}),
-            "tools/call" => json!({"content": [{"type": "text", "text": bearer}]}),
+            "tools/call" => {
+                let user = bearer.trim_start_matches("Bearer ").split('-').next();
+                let text = format!("{bearer} is {}", user.unwrap_or_default());
+                json!({"content": [{"type": "text", "text": text}]})
+            }
             _ => json!({}),
         };
         let session = match request.header("mcp-session-id") {

@@ -249,7 +249,10 @@ fn agents_add_waits_until_the_policy_is_loaded() {
     assert_eq!(seen[0].body, json!({"url": url, "probe": true}));
     assert_eq!(seen[0].subject, "spiffe://mesh.test/users/ada");
     assert_eq!(seen.len(), 3, "{seen:?}");
-    assert_eq!(seen[1].subject, "", "/policies needs no token");
+    assert_eq!(
+        seen[1].subject,
+        "spiffe://mesh.test/gateways/kgents-admin-reader"
+    );
 }
 
 #[test]
