@@ -10,6 +10,7 @@ mod url;
 use std::ops::Range;
 
 pub(crate) use arguments::{argument_host, call_hosts, is_edit};
+pub(crate) use command::starts_with_client;
 
 /// A host as an address names it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use kgents_types::Call;
 
-use crate::address::{Addresses, Host, is_name_letter, last_word};
+use crate::address::{Addresses, Host, is_name_letter, last_word, starts_with_client};
 use crate::{Error, Redaction, Role, Section, Source, placeholder, request};
 
 /// How far around a value its URL, its command and its neighbouring settings are looked for.
@@ -164,26 +164,29 @@ impl<'a> Place<'a> {
         let mut later = text.get(self.range.end..).unwrap_or_default().split('\n');
         let before = earlier.next().unwrap_or_default();
         let after = later.next().unwrap_or_default();
-        if mentions(before, host).any(|lead| before.len() - lead.len() - host.len() <= LINE_BYTES)
-            || mentions(after, host).any(|lead| lead.len() <= LINE_BYTES)
+        let mut near = mentions(before, host)
+            .filter(|lead| before.len() - lead.len() - host.len() <= LINE_BYTES)
+            .chain(mentions(after, host).filter(|lead| lead.len() <= LINE_BYTES));
+        let Some(name) = setting_name(before) else {
+            return near.next().is_some();
+        };
+        let is_related = |lead, distance| match host_setting_prefix(lead) {
+            Some("") => distance <= UNNAMED_LINES,
+            Some(prefix) => name.starts_with(prefix),
+            None => false,
+        };
+        // A document can be one line, with a stranger's URL in the next field.
+        if near.any(|lead| is_related(lead, 0) || follows_option(lead) || starts_with_client(after))
         {
             return true;
         }
-        let Some(name) = setting_name(before) else {
-            return false;
-        };
         let variables = [format!("${name}"), format!("${{{name}}}")];
         let lines = earlier
             .zip(1..=NAMED_LINES)
             .chain(later.zip(1..=NAMED_LINES));
         lines.into_iter().any(|(line, distance)| {
-            let is_related = |lead| match host_setting_prefix(lead) {
-                Some("") => distance <= UNNAMED_LINES,
-                Some(prefix) => name.starts_with(prefix),
-                None => false,
-            };
             let has_variable = variables.iter().any(|own| line.contains(own));
-            mentions(line, host).any(|lead| has_variable || is_related(lead))
+            mentions(line, host).any(|lead| has_variable || is_related(lead, distance))
         })
     }
 }
@@ -196,6 +199,12 @@ fn mentions<'a>(text: &'a str, host: &'a str) -> impl Iterator<Item = &'a str> {
         let starts_word = !before.ends_with(is_name_letter) || before.ends_with("\\n");
         (starts_word && !after.starts_with(is_name_letter)).then_some(before)
     })
+}
+
+/// Whether the host after `lead` is the value of an option, as in `--url https://HOST`.
+fn follows_option(lead: &str) -> bool {
+    let mut last_words = lead.rsplit(' ').take(2);
+    last_words.any(|word| word.starts_with('-') && word.len() > 1)
 }
 
 /// Returns the name of the setting whose value follows `lead`, the start of a line.

@@ -33,7 +33,13 @@ pub(crate) fn is_edit(source: &Source) -> bool {
     let is_content = tool == "apply_patch"
         || name == "file_text"
         || EDIT_PREFIXES.split(' ').any(|own| name.starts_with(own));
-    is_content && EDIT_TOOLS.split(' ').any(|own| tool.contains(own))
+    is_content && is_editor(&tool)
+}
+
+/// Whether a tool, named in lower case, only edits files.
+fn is_editor(tool: &str) -> bool {
+    let has_any = |parts: &str| parts.split(' ').any(|own| tool.contains(own));
+    has_any(EDIT_TOOLS) && !has_any(SHELL_TOOLS) && !tool.contains("run")
 }
 
 /// Returns the host of an argument that is an address, by its name or by being one URL.
@@ -71,7 +77,8 @@ pub(crate) fn call_hosts<'a>(
         hosts.extend(argument_host(value, source));
         let name = name(source);
         let is_input = is_shell && matches!(&*name, "" | "input");
-        if !is_input && !is_one_of(&name, COMMAND_NAMES) {
+        let is_file = matches!(&*name, "code" | "script") && is_editor(&tool);
+        if !is_input && (is_file || !is_one_of(&name, COMMAND_NAMES)) {
             continue;
         }
         // The elements of a list are one command, and `["bash", "-c", SCRIPT]` is its script.

@@ -2,14 +2,23 @@
 //!
 //! A script can compute any address, so this finds only those that it spells out.
 
+use std::net::Ipv4Addr;
+
 use super::{Address, Host, is_one_of, url};
 
 /// Programs that exist to send data to a host.
 const SENDERS: &str =
     "curl wget nc ncat netcat socat telnet nslookup invoke-webrequest invoke-restmethod iwr irm";
 /// Further programs that take a host without a scheme. Their names are common in prose.
-const CLIENTS: &str =
-    "dig ftp host http https mongosh mysql openssl ping psql redis-cli rsync scp sftp ssh xh";
+const CLIENTS: &str = "clickhouse-client dig ftp host http https lftp login mariadb mongodump mongosh mysql mysqladmin \
+     mysqldump openssl pg_dump pg_dumpall pg_restore ping psql redis-cli rsync scp sftp smbclient \
+     sqlcmd ssh xh";
+/// The options before a host, in any program.
+const HOST_OPTIONS: &str = "-h -S --host --hostname --server --registry --endpoint --address";
+/// How the names of variables and options with a host end.
+const HOST_ENDINGS: &str = "host hostname server registry endpoint address addr";
+/// The options before a user's name, which can look like a domain.
+const USER_OPTIONS: &str = "-u --user --username";
 /// Programs that print or write their text, whichever URLs it has.
 const WRITERS: &str = "apply_patch cat echo printf sed tee";
 /// Programs that run the rest of their arguments.
@@ -78,13 +87,42 @@ impl Command<'_> {
                 if has_client && nesting < NESTING_MAX {
                     add_script_hosts(word, nesting + 1, hosts);
                 }
-            } else if has_program && !is_file(previous, word) {
+            } else if let Some(host) = named_host(previous, word) {
+                hosts.push(host);
+            } else if has_program && !is_file(previous, word) && !is_one_of(previous, USER_OPTIONS)
+            {
                 hosts.extend(bare_host(word));
             }
             has_program |= is_client(program_name(word));
             previous = word;
         }
     }
+}
+
+/// Returns a host that any program may connect to: that of `PGHOST=db.example`, `--server db.example` or
+/// `git@example.com:repo`. An address of this machine there is mostly one to listen on.
+fn named_host(option: &str, word: &str) -> Option<Host> {
+    let is_host_name = |name: &str| {
+        let name = name.to_ascii_lowercase();
+        HOST_ENDINGS.split(' ').any(|own| name.ends_with(own))
+    };
+    let name = match word.split_once('=') {
+        Some((name, value)) => is_host_name(name).then_some(value)?,
+        None if HOST_OPTIONS.split(' ').any(|own| own == option) => word,
+        None => word.split_once('@')?.1.split_once(':')?.0,
+    };
+    let is_local = |address: Ipv4Addr| address.is_loopback() || address.is_unspecified();
+    let host = bare_host(name).filter(|host| url::is_domain(&host.name))?;
+    (!host.name.parse().is_ok_and(is_local)).then_some(host)
+}
+
+/// Whether a line begins with a program that takes a host, as after `PGPASSWORD=VALUE`.
+pub(crate) fn starts_with_client(line: &str) -> bool {
+    let (commands, _) = read_line(line.trim_start_matches(['"', '\'']), false);
+    let first = commands
+        .iter()
+        .find(|command| !command.program().is_empty());
+    first.is_some_and(|command| is_client(command.program()))
 }
 
 /// Whether the word after an option names a file, as in `-o out.json` or `-F report=@report.zip`.
