@@ -132,6 +132,12 @@ impl Exchange {
         original: &Call,
         callee: &mut C,
     ) -> Result<Admission<C>, Refusal> {
+        // Other calls have waited before they were dispatched.
+        if matches!(original.operation, kgents_types::Operation::Infer(_))
+            && let Some(loading) = self.interceptor.wait_for_rules(principal, original)
+        {
+            loading.await;
+        }
         let delegation = &self.delegation;
         let context = &mut interaction.context;
         let state = &mut interaction.reflex_state;
