@@ -155,6 +155,26 @@ fn a_call_that_a_sidecars_crash_cut_off_is_found_under_its_user() {
 
 #[test]
 #[ignore = "slow"]
+fn the_cli_warns_that_a_cut_off_call_may_have_run() {
+    let mut mesh = Mesh::start();
+    let agent = Agent::start();
+    mesh.add(&agent);
+    let mut command = mesh.command();
+    command.args(["call", "parrot", "hold"]);
+    let calling = std::thread::spawn(move || command.output().unwrap());
+    until("the call", || {
+        agent
+            .seen()
+            .into_iter()
+            .find(|it| it.text().contains("hold"))
+    });
+    mesh.kill();
+    let stderr = String::from_utf8(calling.join().unwrap().stderr).unwrap();
+    assert_has(stderr, "may have run");
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_erasure_finds_a_cut_off_call_by_the_subject_on_its_agents_card() {
     let agent = Agent::start();
     let card = json!({

@@ -413,8 +413,15 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let message = error_chain(&error);
         match error {
-            Error::Unreachable { .. } => {
-                Self::new(Exit::Unavailable, "MESH_UNREACHABLE", message).hint(CHECK)
+            Error::Unreachable { .. } | Error::Disconnected { .. } => {
+                let hint = if matches!(error, Error::Disconnected { .. }) {
+                    "the request may have run; see `kgents why` before you repeat it"
+                } else if error.is_untrusted() {
+                    "set `SSL_CERT_FILE` to the file with the mesh's certificate or its CA"
+                } else {
+                    CHECK
+                };
+                Self::new(Exit::Unavailable, "MESH_UNREACHABLE", message).hint(hint)
             }
             Error::Timeout { .. } => Self::new(Exit::Unavailable, "MESH_LATE", message).hint(CHECK),
             Error::Malformed(_) => Self::new(Exit::Failed, "MALFORMED_ANSWER", message).hint(

@@ -277,7 +277,13 @@ impl Client {
     }
 
     pub(crate) fn unreachable(&self, error: reqwest::Error) -> Error {
-        Error::unreachable(&self.url, error.without_url())
+        if error.is_connect() || error.is_builder() {
+            return Error::unreachable(&self.url, error.without_url());
+        }
+        Error::Disconnected {
+            url: self.url.clone(),
+            source: error.without_url().into(),
+        }
     }
 }
 

@@ -12,9 +12,18 @@ type Cause = Box<dyn std::error::Error + Send + Sync>;
 /// A request to the mesh failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request could not be sent, or the connection broke.
+    /// The request could not be sent.
     #[error("cannot reach the mesh at {url}")]
     Unreachable {
+        /// The mesh's URL.
+        url: String,
+        /// The cause.
+        #[source]
+        source: Cause,
+    },
+    /// The connection broke, so the mesh may have performed the request.
+    #[error("lost the connection to the mesh at {url}")]
+    Disconnected {
         /// The mesh's URL.
         url: String,
         /// The cause.
@@ -38,6 +47,13 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the mesh's certificate is not signed by a trusted CA.
+    #[must_use]
+    pub fn is_untrusted(&self) -> bool {
+        let cause = kgents_http_client::Diagnosis::of(self).cause;
+        cause == Some(kgents_types::cause::Cause::UnknownIssuer)
+    }
+
     pub(crate) fn malformed(problem: impl std::fmt::Display) -> Self {
         Self::Malformed(problem.to_string())
     }

@@ -178,7 +178,7 @@ pub fn failure(error: kgents_audit::Error) -> Failure {
     match error {
         kgents_audit::Error::Absent { .. } => failure.hint(
             "the first `kgents up` creates the audit trail; check that --data is the right \
-                 folder",
+             folder, and run `kgents audit verify` if it had a trail",
         ),
         kgents_audit::Error::Corrupt(_) => failure.hint("run `kgents audit verify`"),
         kgents_audit::Error::DiskFailed(cause) if cause.is_altered() => {

@@ -240,6 +240,7 @@ async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
     let is_unmatched = is_complete && result.get("matched") == Some(&Value::Bool(false));
     let mut unmatched = None;
     if is_unmatched && matches!(context.output.format, Format::Text) {
+        let subject = subject.strip_prefix("user/").unwrap_or(subject);
         unmatched = Some(match namesake(subject, context).await {
             Some(user) => format!(
                 "nothing matched: a plain name is only a data subject; to erase the data of the \
@@ -251,7 +252,7 @@ async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
     context.output.show(&result, |style| {
         let line = |result_of_cluster: &Value| match result_of_cluster.get("done") {
             Some(_) => format!(
-                "{}     {}: keys destroyed: {}, events unlinked: {}, feedback deleted: {}, pheromones deleted: {}, connections deleted: {}, held calls erased: {}",
+                "{}     {}: keys destroyed: {}, events unlinked: {}, feedback deleted: {}, pheromones deleted: {}, connections deleted: {}, held calls erased: {}, masked values forgotten: {}",
                 style.green("ok"),
                 field(result_of_cluster, "cluster"),
                 field(result_of_cluster, "keys"),
@@ -259,7 +260,8 @@ async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
                 field(result_of_cluster, "feedback"),
                 field(result_of_cluster, "pheromones"),
 field(result_of_cluster, "connections"),
-                field(result_of_cluster, "held_calls")
+                field(result_of_cluster, "held_calls"),
+                field(result_of_cluster, "masked_values")
             ),
             None => format!(
                 "{} {}: {}",

@@ -108,6 +108,7 @@ impl Announcer<'_> {
     }
 
     fn print_banner(&self, run: &Run, suite: Option<&Suite>, details: &str) {
+        const TLS: &str = "other machines must use https, on the same port";
         let deciders = suite.and_then(|suite| suite.addresses().deciders);
         let announcement = Announcement {
             run,
@@ -117,6 +118,10 @@ impl Announcer<'_> {
         self.output.show_next(&announcement, |style| {
             let sidecars = |url| format!("{url} (for sidecars and replicas only)");
             let rows = [
+                (
+                    "tls",
+                    self.config.mesh.tls.is_required().then(|| TLS.to_owned()),
+                ),
                 ("runtime", announcement.runtime.clone()),
                 ("deciders", announcement.deciders.clone()),
                 ("nucleus", run.nucleus.as_ref().map(sidecars)),

@@ -136,6 +136,12 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         }
         None => verdict(&shown.report, style),
     });
+    let damage = shown.report.first_bad.as_ref();
+    if damage.is_some_and(|bad| kgents_audit::segment::parse_name(&bad.file).is_some()) {
+        context.output.note(
+            "keep a copy as evidence; the mesh's operator can restore a backup, or run `kgents audit repair`",
+        );
+    }
     Ok(if shown.report.ok {
         Exit::Done
     } else {

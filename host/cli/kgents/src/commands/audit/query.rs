@@ -103,7 +103,7 @@ pub fn failure(error: Error) -> Failure {
         Error::Audit(error) => super::failure(error),
         Error::Usage(_) => with_exit(Exit::Usage),
         Error::Damaged { .. } => with_exit(Exit::Failed)
-            .hint("no figure can be proven; run `kgents audit verify`, and use a backup"),
+            .hint("no figure can be proven; run `kgents audit verify`, and then restore a backup or run `kgents audit repair`"),
         Error::Lost(_) | Error::Unproven(_) | Error::Decider(_) | Error::Write(_) => {
             with_exit(Exit::Failed)
         }
