@@ -108,8 +108,13 @@ fn call(log: &Log, number: u64) -> Result<[Record; 2]> {
     let tokens = pick("tokens", 4_000)?;
     let [_, _, _, suffix @ ..] = pick("name", u64::MAX)?.to_be_bytes();
     let event = event_name(at_ms, suffix);
+    let trace_id = random("trace", number, 32);
+    let input_hash = log.input_hash(&number.to_le_bytes());
+    let key = format!("key-{}", random("key", caller, 12));
     let intent = json!({"intent": {
         "event": event, "timestamp_ms": at_ms, "svid": svid, "action": "INVOKE", "target": agent,
+        "trace_id": trace_id,
+        "details": {"method": "SendMessage", "input_hash": input_hash, "api_key": key},
         "carried": {"at_ms": at_ms + 1, "ledger": [
             {"op": "reserve", "account": "mesh", "consumer": user, "tokens": 100}]},
     }});
@@ -117,16 +122,16 @@ fn call(log: &Log, number: u64) -> Result<[Record; 2]> {
         "timestamp": timestamp(at_ms),
         "agent": {"name": user, "svid": svid, "cluster": "measure"},
         "action": {"type": "INVOKE", "target": agent, "method": "SendMessage",
-            "input_hash": log.input_hash(&number.to_le_bytes())},
+            "input_hash": input_hash},
         "decision": {"outcome": "ALLOWED", "policy": policy, "policies_checked": [policy],
             "latency_ms": latency_ms},
         "routing": {"method": "exact", "confidence": 1.0, "fallback": false},
-        "trace": {"trace_id": random("trace", number, 32), "span_id": random("span", number, 16)},
+        "trace": {"trace_id": trace_id, "span_id": random("span", number, 16)},
         "processing": {"sent": true, "tokens": tokens},
     });
     let outcome = json!({"outcome": {
         "event": {"apiVersion": "audit.kgents.io/v1", "kind": "AgentAuditEvent", "spec": spec,
-            "metadata": {"name": event, "apiKey": format!("key-{}", random("key", caller, 12)),
+            "metadata": {"name": event, "apiKey": key,
                 "groupCount": 1, "groups": [format!("team-{}", caller % 8)]}},
         "carried": {"at_ms": at_ms + latency_ms, "ledger": [{"op": "settle", "used": tokens,
             "reserved": {"account": "mesh", "consumer": user, "tokens": 100}}]},
