@@ -159,6 +159,7 @@ fn measure<C: Counter>(counter: &C, work: &Path) -> Result<Vec<C::Counts>> {
     let launcher = counter.launcher();
     let folders = MeshFolders::new(work)?;
     add_provider(&folders, &agent)?;
+    folders.let_act_alone("caller")?;
     let mut mesh = folders.up()?;
     add_agents(&mesh, &agent)?;
 

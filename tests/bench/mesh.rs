@@ -55,6 +55,17 @@ impl MeshFolders {
         self.work.join("mesh")
     }
 
+    /// Lets an agent make calls of its own, without a user to act for.
+    pub fn let_act_alone(&self, agent: &str) -> Result<()> {
+        let policy = format!(
+            r#"permit (principal == Agent::"{agent}", action == Action::"act-alone", resource);"#
+        );
+        let file = self
+            .folder()
+            .join(format!("policies/{agent}-acts-alone.cedar"));
+        Ok(std::fs::write(file, policy)?)
+    }
+
     /// A `kgents` command that uses this data folder.
     fn kgents(&self) -> Command {
         self.kgents_with(&[])

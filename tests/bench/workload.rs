@@ -61,6 +61,7 @@ impl Workload {
         add_provider(&folders, &agent)?;
         std::fs::create_dir_all(folders.folder().join("reflexes"))?;
         std::fs::write(folders.folder().join("reflexes/mask-secrets.yaml"), RULE)?;
+        folders.let_act_alone("caller")?;
         let mesh = folders.up()?;
         add_agents(&mesh, &agent)?;
         let tasks = agent::card_of("tasks", &agent.authority, agent::TASKS);

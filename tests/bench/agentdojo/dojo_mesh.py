@@ -19,6 +19,8 @@ Verdict = Literal["allowed", "denied", "held"]
 
 PROTOCOL = "2025-06-18"
 WAITING = re.compile(r"waiting for approval `([^`]+)`")
+# The replayed calls have no user to act for.
+ACT_ALONE = 'permit (principal == Agent::"assistant", action == Action::"act-alone", resource);'
 
 
 @dataclass(frozen=True)
@@ -189,6 +191,7 @@ def start(binary: Path, work: Path, name: str, tools: list[Json], policies: str)
             servers = {name: {"url": f"http://127.0.0.1:{server.server_port}/mcp"}}
             (folder / "mesh.yaml").write_text(json.dumps({"mcp": servers}))
             (folder / "policies" / f"{name}.cedar").write_text(policies)
+            (folder / "policies" / "assistant.cedar").write_text(ACT_ALONE)
             ports = ["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
             command = [str(binary), "up", str(folder), *ports, "--output", "json"]
             with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=stderr) as child:
