@@ -117,9 +117,11 @@ pub fn use_each(client: &Client, agent: &str) -> [Value; 4] {
     let [first, second] = [(); 2].map(|()| client.say(&path, "begin"));
     let task = json!({ "id": second.json()["result"]["task"]["id"] });
     let event = first.header("kgents-event").unwrap();
+    let explained = client.get(&format!("/v1/why?id={event}"));
+    assert_eq!(explained.status, 200, "{}", explained.text());
     [
         summary(&first),
-        summary(&client.get(&format!("/v1/why?id={event}"))),
+        summary(&explained),
         summary(&stop(client, &first)),
         summary(&client.rpc(&path, "CancelTask", &task)),
     ]

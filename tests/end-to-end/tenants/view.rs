@@ -78,6 +78,12 @@ pub fn events(cluster: &Cluster) -> Vec<Value> {
         "/processing/tokens",
     ];
     let trail = cluster.mesh.trail();
-    let events = trail.iter().filter(is_tenants);
+    let mut events: Vec<_> = trail.iter().filter(is_tenants).collect();
+    // The mesh cancels a stopped request's tasks in the background, so those events have no fixed place.
+    events.sort_by_key(|event| {
+        let action = &event["spec"]["action"];
+        action["type"] == "CANCEL_TASK" && action["method"] == "Sidecar"
+    });
+    let events = events.into_iter();
     events.map(|event| fields(&event["spec"], &shown)).collect()
 }
