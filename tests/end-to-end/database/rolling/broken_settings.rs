@@ -139,6 +139,9 @@ fn broken_values(path: &str, format: &str, open: &str, closed: &str) -> Vec<Stri
             ..,
         )
         | (_, "address" | "range", _) => vec![MALFORMED.to_owned()],
+        _ if path.starts_with("deciders.") => {
+            vec![format!("deciders/{MISSING_FILE}.wasm")]
+        }
         (_, "key-source" | "card-source", _) => vec![file, url],
         (_, "url", _) | (_, _, "tokenUrl" | "issuer") => vec![url],
         (_, "redis", _) => vec![format!("redis://:s3cret-value@{closed}")],
