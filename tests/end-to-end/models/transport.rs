@@ -81,6 +81,8 @@ fn check(client: &Client, server: &Scripted) {
     for (path, name) in [
         ("/v1/audio/transcriptions", "Audio"),
         ("/v1/completions", "legacy Completions"),
+        ("/v1/decisions", "Decisions"),
+        ("/openai/v1/vaults/v/credentials", "Vaults"),
         ("/v1/messages/batches", "Message Batches"),
         ("/openai/deployments/d/images/generations", "Images"),
     ] {

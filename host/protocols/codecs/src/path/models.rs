@@ -6,16 +6,20 @@ use kgents_types::InferenceApi;
 
 /// The vendors' APIs that the mesh does not serve: the start of their paths, and their names.
 #[rustfmt::skip]
-const UNSERVED: [(&str, &str); 23] = [
+const UNSERVED: [(&str, &str); 32] = [
     ("alpha/search", "standalone Search"),
     ("assistants", "Assistants"), ("audio", "Audio"), ("batches", "Batches"),
     ("chat/completions", "stored Chat Completions"), ("chatkit", "ChatKit"),
     ("complete", "legacy Text Completions"), ("completions", "legacy Completions"),
-    ("containers", "Containers"), ("conversations", "Conversations"), ("evals", "Evals"),
-    ("files", "Files"), ("fine_tuning", "Fine-tuning"), ("images", "Images"),
+    ("containers", "Containers"), ("content_provenance_checks", "Content Provenance"),
+    ("conversations", "Conversations"), ("decisions", "Decisions"), ("evals", "Evals"),
+    ("files", "Files"), ("fine_tuning", "Fine-tuning"), ("images", "Images"), ("live", "Live"),
     ("messages/batches", "Message Batches"), ("moderations", "Moderations"),
-    ("realtime", "Realtime"), ("rerank", "Rerank"), ("skills", "Skills"), ("threads", "Threads"),
-    ("uploads", "Uploads"), ("vector_stores", "Vector Stores"), ("videos", "Videos"),
+    ("organization", "Administration"), ("projects", "Administration"),
+    ("realtime", "Realtime"), ("rerank", "Rerank"), ("safety", "Safety"), ("skills", "Skills"),
+    ("threads", "Threads"), ("uploads", "Uploads"), ("vaults", "Vaults"),
+    ("vector_stores", "Vector Stores"), ("videos", "Videos"),
+    ("webhook_endpoints", "Webhooks"), ("webhook_event_types", "Webhooks"),
 ];
 
 fn below_base(path: &str) -> Option<&str> {
