@@ -277,6 +277,9 @@ pub struct Inference {
     /// The provider that was called last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
+    /// That provider's vendor as OpenTelemetry names it, such as `aws.bedrock`, if its URL shows one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vendor: Option<String>,
     /// Input tokens, including cached ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input_tokens: Option<u64>,

@@ -63,6 +63,7 @@ mod tier;
 mod unpriced;
 mod usage;
 mod uses;
+mod vendor;
 
 pub use catalog::Catalog;
 pub use error::{CatalogError, HeaderProblem};

@@ -67,6 +67,7 @@ pub(crate) fn settle(
         model: candidate.target.model.clone(),
         alias: candidate.target.is_aliased.then(|| attempt.name.to_owned()),
         provider: Some(candidate.target.provider.name.clone()),
+        vendor: crate::vendor::of_url(&candidate.target.provider.url).map(str::to_owned),
         input_tokens: Some(charged.input),
         output_tokens: Some(charged.output),
         cost_micros,

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_audit::{AgentAuditEvent, DecisionOutcome, Inference};
 use kgents_ports::spans::Finished;
 use kgents_types::InferenceApi;
 use kgents_types::audit::{ActionType, Method, Reason};
@@ -166,6 +166,10 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
         ),
         (
             "gen_ai.provider.name",
+            call.and_then(|call| text(vendor(call, &action.method)?)),
+        ),
+        (
+            "kgents.provider",
             call.and_then(|call| text(call.provider.as_ref()?)),
         ),
         (
@@ -206,4 +210,42 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
         .filter_map(|(key, value)| Some(KeyValue::new(key, value?)))
         .chain(details)
         .collect()
+}
+
+/// The vendor of the provider that was called. An unknown one counts as the vendor of its API.
+fn vendor<'a>(call: &'a Inference, method: &Method) -> Option<&'a str> {
+    let of_api = match method {
+        Method::Inference(api) if api.is_anthropic() => "anthropic",
+        _ => "openai",
+    };
+    let is_called = call.provider.is_some();
+    is_called.then(|| call.vendor.as_deref().unwrap_or(of_api))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_providers_vendor_is_that_of_its_url_or_else_of_its_api() {
+        use InferenceApi::{Chat, Messages};
+        for (provider, of_url, api, expected) in [
+            (
+                Some("eu"),
+                Some("aws.bedrock"),
+                Messages,
+                Some("aws.bedrock"),
+            ),
+            (Some("eu"), None, Messages, Some("anthropic")),
+            (Some("eu"), None, Chat, Some("openai")),
+            (None, None, Chat, None),
+        ] {
+            let call = Inference {
+                provider: provider.map(str::to_owned),
+                vendor: of_url.map(str::to_owned),
+                ..Inference::default()
+            };
+            assert_eq!(vendor(&call, &Method::Inference(api)), expected);
+        }
+    }
 }
