@@ -11,6 +11,8 @@ a built-in agent's card        | operator | GET /agents/b-gent/.well-known/agent
 an agent's card                | user     | GET /agents/parrot/.well-known/agent-card.json  | 200 |
 a card without identity        | nobody   | GET /agents/parrot/.well-known/agent-card.json  | 401 |
 an unknown agent's card        | operator | GET /agents/nobody/.well-known/agent-card.json  | 404 |
+the catalog without identity   | nobody   | GET /.well-known/ai-catalog.json                | 401 |
+the catalog                    | user     | GET /.well-known/ai-catalog.json                | 200 |
 card signing keys              | nobody   | GET /.well-known/jwks.json                      | 200 |
 notification signing keys      | nobody   | GET /.well-known/notifications-jwks.json        | 200 |
 token verification keys        | nobody   | GET /.well-known/svid-jwks.json                 | 200 |

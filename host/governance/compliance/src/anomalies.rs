@@ -53,8 +53,9 @@ const ADMINISTRATION_KINDS: [ActionType; 23] = [
     ActionType::Withdraw,
 ];
 /// The methods of administration that share their action type with calls, or have several.
-const ADMINISTRATION_METHODS: [Method; 4] = [
+const ADMINISTRATION_METHODS: [Method; 5] = [
     Method::Compliance,
+    Method::GetCatalog,
     Method::Nucleus(NucleusOperation::DescribeAgent),
     Method::Nucleus(NucleusOperation::ListAgents),
     Method::Nucleus(NucleusOperation::GetOriginalCard),

@@ -155,6 +155,7 @@ fn operation(
     }
     match &route.endpoint {
         Endpoint::Card => Ok(Operation::Card),
+        Endpoint::Catalog => Ok(Operation::Catalog),
         Endpoint::CardKeys => Ok(Operation::CardKeys),
         Endpoint::NotificationKeys => Ok(Operation::NotificationKeys),
         Endpoint::SvidKeys => Ok(Operation::SvidKeys),

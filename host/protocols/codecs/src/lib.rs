@@ -30,6 +30,7 @@
 
 mod admin;
 mod agent_error;
+pub mod ai_catalog;
 pub mod baggage;
 pub mod card;
 mod content_encoding;

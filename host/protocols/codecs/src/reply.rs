@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use kgents_types::{Dialect, Failure, FailureKind, Payload};
 use serde::{Deserialize, Serialize};
 
+use crate::ai_catalog::CATALOG_TYPE;
 use crate::error_body::{bare_rpc_error, rpc_error, status_error};
 use crate::translate::{self, Object};
 
@@ -66,6 +67,8 @@ pub enum ReplyBinding {
     Rest,
     /// The API of a language model.
     OpenAi(kgents_types::InferenceApi),
+    /// An AI Catalog. It differs by caller, so no cache may store it.
+    Catalog,
     /// An agent card, or another cacheable document.
     Card {
         /// The request's `If-None-Match` header.
@@ -125,6 +128,12 @@ impl ReplyShape {
             return card(payload, known.as_deref());
         }
         match result {
+            Ok(payload) if self.binding == ReplyBinding::Catalog => Encoded {
+                status: StatusCode::OK,
+                content_type: CATALOG_TYPE,
+                headers: vec![(CACHE_CONTROL, HeaderValue::from_static("private, no-store"))],
+                body: payload.as_bytes().clone(),
+            },
             Ok(payload) => Encoded {
                 status: StatusCode::OK,
                 content_type: self.content_type(),

@@ -98,6 +98,8 @@ pub enum Operation {
     Route(RouteCall),
     /// List the agents that the caller may see (`GET /v1/agents`).
     ListAgents,
+    /// The same agents as an AI Catalog (`GET /.well-known/ai-catalog.json`).
+    Catalog,
     /// One agent (`GET /v1/agents/{name}`).
     DescribeAgent,
     /// Register or replace an agent (`POST /v1/agents`).
@@ -332,6 +334,7 @@ impl Operation {
             Self::Notify(_) => Method::Notify,
             Self::ExtendedCard => Method::GetExtendedAgentCard,
             Self::Card => Method::GetAgentCard,
+            Self::Catalog => Method::GetCatalog,
             Self::CardKeys => Method::GetCardKeys,
             Self::NotificationKeys => Method::GetNotificationKeys,
             Self::SvidKeys => Method::GetSvidKeys,

@@ -7,13 +7,14 @@ use crate::relay_reason::RelayReason;
 use crate::replica::Replica;
 use futures_util::future::{BoxFuture, ready};
 use kgents_codecs::Address;
+use kgents_codecs::ai_catalog::{self, Listed};
 use kgents_directory::Agent;
 use kgents_exchange::{
     AuditContext, ChangeCounts, ControlPlane, Done, Exchange, Interaction, PushRequest,
 };
 use kgents_ports::affinity::Affinity;
 use kgents_ports::principal::Principal;
-use kgents_ports::{Answer, CallContext, CallOrigin, PolicyDecision, Route, Upstream};
+use kgents_ports::{Answer, CallContext, CallOrigin, PolicyDecision, Route, Upstream, bug};
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 use kgents_upstream::dial::UpstreamClient;
 use std::sync::atomic::Ordering;
@@ -128,6 +129,26 @@ impl Control {
         })
     }
 
+    /// Builds the catalog from the agents that the nucleus lists, so that its URLs lead to this sidecar.
+    async fn ai_catalog(
+        &self,
+        exchange: &Exchange,
+        interaction: &mut Interaction,
+        call: &Call,
+        base_url: &Address,
+    ) -> Result<Done, Failure> {
+        let call = Call {
+            operation: Operation::Rights,
+            ..call.clone()
+        };
+        let Done::Once(rights) = self.relay_call(exchange, interaction, &call).await? else {
+            return Err(bug());
+        };
+        let agents = rights.member("agents").ok_or_else(|| bug())?;
+        let agents: Vec<Listed> = serde_json::from_slice(agents.as_bytes()).map_err(|_| bug())?;
+        Ok(Done::Once(ai_catalog::catalog(base_url, &agents)))
+    }
+
     fn card(
         &self,
         exchange: &Exchange,
@@ -211,6 +232,7 @@ impl ControlPlane for Control {
                 (who, call),
                 base_url,
             ))),
+            Operation::Catalog => Box::pin(self.ai_catalog(exchange, interaction, call, base_url)),
             _ => Box::pin(self.relay_call(exchange, interaction, call)),
         }
     }

@@ -23,7 +23,7 @@ pub(super) fn kind(operation: &Operation) -> ActionType {
         Operation::Route(_) => ActionType::Route,
         Operation::Mcp(call) if call.acts() => ActionType::Invoke,
         Operation::Mcp(_) => ActionType::Describe,
-        Operation::ListAgents | Operation::Rights => ActionType::List,
+        Operation::ListAgents | Operation::Catalog | Operation::Rights => ActionType::List,
         Operation::DescribeAgent => ActionType::Describe,
         Operation::RegisterAgent(_) => ActionType::Register,
         Operation::RemoveAgent | Operation::ForgetReflex { .. } => ActionType::Remove,
@@ -83,6 +83,7 @@ pub(super) fn input(operation: &Operation) -> &[u8] {
         | Operation::OpenApi
         | Operation::ListFeedback
         | Operation::ListAgents
+        | Operation::Catalog
         | Operation::DescribeAgent
         | Operation::RemoveAgent
         | Operation::Rights

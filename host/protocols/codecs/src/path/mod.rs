@@ -72,7 +72,8 @@ fn match_path<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal> 
         _ => {}
     }
     let Some(rest) = inner.strip_prefix("agents/") else {
-        let keys = match inner {
+        let document = match inner {
+            ".well-known/ai-catalog.json" => Endpoint::Catalog,
             ".well-known/jwks.json" => Endpoint::CardKeys,
             ".well-known/notifications-jwks.json" => Endpoint::NotificationKeys,
             ".well-known/svid-jwks.json" => Endpoint::SvidKeys,
@@ -81,7 +82,7 @@ fn match_path<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal> 
         let shape = || ReplyShape::new(ReplyBinding::Card { known: None });
         return Ok(Route {
             target: Target::Mesh,
-            endpoint: require_method(&Method::GET, method, keys, shape)?,
+            endpoint: require_method(&Method::GET, method, document, shape)?,
             version: Version::Current,
         });
     };

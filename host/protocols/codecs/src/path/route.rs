@@ -24,6 +24,8 @@ pub struct Route<'a> {
 pub enum Endpoint<'a> {
     /// `GET /.well-known/agent-card.json`.
     Card,
+    /// `GET /.well-known/ai-catalog.json`.
+    Catalog,
     /// `GET /.well-known/jwks.json`, of the mesh itself.
     CardKeys,
     /// `GET /.well-known/notifications-jwks.json`, of the mesh itself.
@@ -106,6 +108,7 @@ impl Route<'_> {
             | Endpoint::NotificationKeys
             | Endpoint::SvidKeys
             | Endpoint::OpenApi => ReplyShape::new(ReplyBinding::Card { known: None }),
+            Endpoint::Catalog => ReplyShape::new(ReplyBinding::Catalog),
             Endpoint::JsonRpc => ReplyShape::rpc_without_id(),
             Endpoint::Stream | Endpoint::Subscribe(_) => ReplyShape {
                 binding: ReplyBinding::HttpJson,

@@ -29,6 +29,8 @@ crate::open_enum! {
         GetExtendedAgentCard = "GetExtendedAgentCard",
         /// Reads a public card.
         GetAgentCard = "GetAgentCard",
+        /// Reads the AI Catalog.
+        GetCatalog = "GetCatalog",
         /// Delivers an agent's push notification.
         Notify = "Notify",
         /// Reads the keys that sign cards.
@@ -53,6 +55,12 @@ crate::open_enum! {
         McpResourcesTemplatesList = "resources/templates/list",
         /// MCP: reads a resource.
         McpResourcesRead = "resources/read",
+        /// MCP: lists the resources in a directory.
+        McpResourcesDirectoryRead = "resources/directory/read",
+        /// MCP: lists skills.
+        McpSkillsList = "skills/list",
+        /// MCP: reads a skill's entry.
+        McpSkillsGet = "skills/get",
         /// MCP: lists prompts.
         McpPromptsList = "prompts/list",
         /// MCP: reads a prompt.

@@ -6,6 +6,7 @@ use super::views::AgentList;
 use super::{Admin, Services};
 use crate::admin::openapi;
 use kgents_codecs::Address;
+use kgents_codecs::ai_catalog::{self, Listed};
 use kgents_directory::Agent;
 use kgents_directory::SignatureStatus;
 use kgents_engine::reflexes::kubernetes;
@@ -82,6 +83,7 @@ impl Admin {
             Operation::OriginalCard => self.original_card(interaction, principal, &call.target)?,
             Operation::Route(query) => self.route(interaction, principal, call, query).await?,
             Operation::ListAgents => self.list(interaction, principal)?,
+            Operation::Catalog => self.ai_catalog(interaction, principal, base_url)?,
             Operation::DescribeAgent => self.describe(interaction, principal, &call.target)?,
             Operation::RegisterAgent(registration) => {
                 self.register(interaction, principal, registration).await?
@@ -356,6 +358,22 @@ impl Admin {
             .map(|agent| self.shown(principal, agent, may_observe))
             .collect::<Result<_, _>>()?;
         Ok(Payload::of(&AgentList { revision, agents }))
+    }
+
+    fn ai_catalog(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        base_url: &Address,
+    ) -> Result<Payload, Failure> {
+        let agents = self.listed(interaction, principal)?;
+        let agents = agents.iter().map(|agent| Listed {
+            name: agent.name.clone(),
+            description: agent.card.description.clone(),
+            is_server: agent.card.is_server(),
+            is_builtin: agent.is_builtin(),
+        });
+        Ok(ai_catalog::catalog(base_url, &Vec::from_iter(agents)))
     }
 
     /// Returns the agents that the caller may see.

@@ -84,7 +84,9 @@ impl Needs {
                 self.require(&[A::List], agent?)
             }
             (ActionType::Describe, _) => self.require(&[A::Invoke, A::List], agent?),
-            (_, Method::Nucleus(NucleusOperation::ListAgents)) => self.filters.push(A::List),
+            (_, Method::Nucleus(NucleusOperation::ListAgents) | Method::GetCatalog) => {
+                self.filters.push(A::List);
+            }
             (ActionType::Register, _) => {
                 // A primary's policies see the name that the agent has at its replica.
                 let suffix = match spec.action.operation.as_deref() {

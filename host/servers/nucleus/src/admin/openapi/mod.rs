@@ -197,6 +197,10 @@ impl Body {
         let (media, schema) = match self {
             Self::Typed(schema) => (JSON, schema(generator).to_value()),
             Self::External(name) => (JSON, external_schema(name).to_value()),
+            Self::Catalog => (
+                kgents_codecs::ai_catalog::CATALOG_TYPE,
+                external_schema("AiCatalog").to_value(),
+            ),
             Self::Text => ("text/plain", json!({ "type": "string" })),
         };
         json!({ media: { "schema": schema } })

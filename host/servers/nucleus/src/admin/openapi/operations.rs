@@ -44,6 +44,8 @@ pub(super) enum Body {
     Typed(SchemaSource),
     /// JSON that another specification defines, by the name of its schema in `external.json`.
     External(&'static str),
+    /// An AI Catalog, which has a media type of its own.
+    Catalog,
     /// Plain text.
     Text,
 }
@@ -66,6 +68,9 @@ pub(super) fn cards() -> Vec<Operation> {
             .response(Body::External("AgentCard"))
             .cacheable()
             .public(),
+        get("/.well-known/ai-catalog.json", "GetCatalog")
+            .summary("List agents and MCP servers as an AI Catalog")
+            .response(Body::Catalog),
         get("/.well-known/jwks.json", "GetCardKeys")
             .summary("Get the public keys that verify cards signed by the mesh")
             .response(Body::External("JsonWebKeySet"))

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 fn is_described(what: &Endpoint<'_>) -> bool {
     match what {
         Endpoint::Card
+        | Endpoint::Catalog
         | Endpoint::CardKeys
         | Endpoint::NotificationKeys
         | Endpoint::SvidKeys
