@@ -30,13 +30,16 @@ const REMOVED: [&str; 5] = [
 /// The methods of the tasks extension. Other `tasks/` methods are legacy.
 const TASKS: [&str; 3] = ["tasks/get", "tasks/update", "tasks/cancel"];
 /// Methods whose complete results carry cache hints.
-const CACHED: [&str; 6] = [
+const CACHED: [&str; 9] = [
     "server/discover",
     "tools/list",
     "prompts/list",
     "resources/list",
     "resources/templates/list",
     "resources/read",
+    "resources/directory/read",
+    "skills/list",
+    "skills/get",
 ];
 
 /// Whether a request uses this revision or a later one.

@@ -27,13 +27,16 @@ pub struct McpCall {
 
 impl McpCall {
     /// The methods that keep their name in spans, metrics, audit events and reflexes.
-    pub const METHODS: [&str; 13] = [
+    pub const METHODS: [&str; 16] = [
         "server/discover",
         "tools/list",
         "tools/call",
         "resources/list",
         "resources/templates/list",
         "resources/read",
+        "resources/directory/read",
+        "skills/list",
+        "skills/get",
         "prompts/list",
         "prompts/get",
         "completion/complete",
@@ -58,6 +61,15 @@ impl McpCall {
     #[must_use]
     pub fn acts(&self) -> bool {
         self.method == "tools/call"
+    }
+
+    /// Whether the call reads the one resource, directory or skill that its `uri` names.
+    #[must_use]
+    pub fn reads_uri(&self) -> bool {
+        matches!(
+            self.method.as_str(),
+            "resources/read" | "resources/directory/read" | "skills/get"
+        )
     }
 
     /// Whether `event` is the last one of a response.

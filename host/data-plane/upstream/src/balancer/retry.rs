@@ -20,9 +20,10 @@ pub fn is_read(operation: &Operation) -> bool {
         | Operation::ExtendedCard => true,
         Operation::Mcp(call) => {
             call.method.ends_with("/list")
+                || call.reads_uri()
                 || matches!(
                     call.method.as_str(),
-                    "server/discover" | "resources/read" | "prompts/get" | "tasks/get"
+                    "server/discover" | "prompts/get" | "tasks/get"
                 )
         }
         _ => false,

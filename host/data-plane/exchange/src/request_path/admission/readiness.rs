@@ -70,10 +70,9 @@ pub(super) fn check_not_paused_at_home(call: &Call, agent: &Agent) -> Result<(),
 
 fn is_new_work(call: &Call) -> bool {
     match &call.operation {
-        Operation::Mcp(request) => matches!(
-            &*request.method,
-            "tools/call" | "prompts/get" | "resources/read"
-        ),
+        Operation::Mcp(request) => {
+            request.reads_uri() || matches!(&*request.method, "tools/call" | "prompts/get")
+        }
         _ => message_of(call).is_some_and(|message| message.task_id.is_none()),
     }
 }

@@ -190,6 +190,9 @@ fn acts_for_user(call: &Call) -> bool {
                 | "prompts/list"
                 | "resources/list"
                 | "resources/templates/list"
+                | "resources/directory/read"
+                | "skills/list"
+                | "skills/get"
         ),
         other => matches!(
             other,

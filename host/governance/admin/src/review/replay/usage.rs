@@ -5,9 +5,11 @@ use kgents_ports::{Annotations, Item};
 use kgents_types::audit::{ActionType, Method};
 
 /// The MCP methods, other than a tool call, whose item is authorized.
-const ITEM_METHODS: [Method; 5] = [
+const ITEM_METHODS: [Method; 7] = [
     Method::McpPromptsGet,
     Method::McpResourcesRead,
+    Method::McpResourcesDirectoryRead,
+    Method::McpSkillsGet,
     Method::McpCompletionComplete,
     Method::McpSubscriptionsListen,
     Method::McpOther,

@@ -1,4 +1,4 @@
-//! Hides the tools, prompts and resources that a caller could never use.
+//! Hides the tools, prompts, resources and skills that a caller could never use.
 //!
 //! An offer is the mesh's cached copy of a server's lists of them.
 
@@ -7,24 +7,29 @@ use crate::tools::Tool;
 use kgents_directory::Agent;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, DependsOn, Item, PolicyRequest, Resource};
-use kgents_types::{Failure, Message, Payload};
+use kgents_types::{Failure, FailureKind, Message, Payload};
 use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Each list method, and the field of its result. An offer has the same fields.
-const LISTS: [(&str, &str); 4] = [
+const LISTS: [(&str, &str); 5] = [
     ("tools/list", "tools"),
     ("prompts/list", "prompts"),
     ("resources/list", "resources"),
     ("resources/templates/list", "resourceTemplates"),
+    ("skills/list", "skills"),
 ];
 
 /// The field with the items in the result of this method.
 pub(crate) fn list_field(method: &str) -> Option<&'static str> {
-    LISTS
-        .iter()
-        .find(|(known, _)| *known == method)
-        .map(|(_, field)| *field)
+    match method {
+        "resources/directory/read" => Some("resources"),
+        "skills/get" => Some("skill"),
+        _ => LISTS
+            .iter()
+            .find(|(known, _)| *known == method)
+            .map(|(_, field)| *field),
+    }
 }
 
 impl Items<'_> {
@@ -186,6 +191,48 @@ impl Items<'_> {
         let Some(list) = result.member(field) else {
             return Ok(result.clone());
         };
+        let permitted = match field {
+            "skill" => {
+                let mut skills = self.filter_skills(principal, server, vec![list])?;
+                // The server may answer with another URI than the one that was authorized.
+                let hidden = || Failure::new(FailureKind::InvalidParams, "no such skill");
+                skills.pop().ok_or_else(hidden)?
+            }
+            "skills" => Payload::of(&self.filter_skills(principal, server, list.elements())?),
+            _ => Payload::of(&self.filter_entries(principal, server, field, list.elements())?),
+        };
+        let scope = result.member("cacheScope").map(|_| Payload::of(&"private"));
+        Ok(result.amended(&[(field, Some(permitted)), ("cacheScope", scope)]))
+    }
+
+    /// Filters the entries of MCP's Skills extension. A skill is judged as the resource at its `uri`,
+    /// and so is each file that it lists, since those include the files of nested skills.
+    fn filter_skills(
+        &self,
+        principal: &Principal,
+        server: &Agent,
+        skills: Vec<Payload>,
+    ) -> Result<Vec<Payload>, Failure> {
+        let permitted = |entries| self.filter_entries(principal, server, "resources", entries);
+        let with_permitted_files = |skill: Payload| {
+            let files = skill.member("resources").map(|files| files.elements());
+            // A generated skill has the text `dynamic` in place of a list.
+            let Some(files) = files.filter(|files| !files.is_empty()) else {
+                return Ok(skill);
+            };
+            Ok(skill.amended(&[("resources", Some(Payload::of(&permitted(files)?)))]))
+        };
+        let skills = permitted(skills)?;
+        skills.into_iter().map(with_permitted_files).collect()
+    }
+
+    fn filter_entries(
+        &self,
+        principal: &Principal,
+        server: &Agent,
+        field: &str,
+        entries: Vec<Payload>,
+    ) -> Result<Vec<Payload>, Failure> {
         let known = self.tools_for(principal, server);
         let entry = |entry: Payload| {
             let text = |name| serde_json::from_slice::<String>(entry.member(name)?.as_bytes()).ok();
@@ -205,12 +252,7 @@ impl Items<'_> {
             };
             Some((item, entry))
         };
-        let entries = list.elements().into_iter().filter_map(entry).collect();
-        let permitted = self.retain_permitted(principal, server, entries)?;
-        let scope = result.member("cacheScope").map(|_| Payload::of(&"private"));
-        Ok(result.amended(&[
-            (field, Some(Payload::of(&permitted))),
-            ("cacheScope", scope),
-        ]))
+        let entries = entries.into_iter().filter_map(entry).collect();
+        self.retain_permitted(principal, server, entries)
     }
 }

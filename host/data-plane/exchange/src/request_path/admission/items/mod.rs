@@ -32,13 +32,14 @@ use std::time::{Duration, Instant};
 /// How long a call waits for a server's list of tools.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Methods that use no particular tool, prompt or resource.
-const ITEMLESS: [&str; 9] = [
+const ITEMLESS: [&str; 10] = [
     "ping",
     "server/discover",
     "tools/list",
     "prompts/list",
     "resources/list",
     "resources/templates/list",
+    "skills/list",
     "tasks/get",
     "tasks/update",
     "tasks/cancel",
@@ -356,7 +357,7 @@ pub(crate) fn note_item(context: &mut AuditContext, request: &McpCall) {
     match request.method.as_str() {
         "tools/call" => action.tool = text("name").map(|name| recorded(&name)),
         "prompts/get" => action.prompt = text("name").map(|name| recorded(&name)),
-        "resources/read" => {
+        _ if request.reads_uri() => {
             action.resource = text("uri").map(|uri| recorded(&without_secrets(&uri)))
         }
         _ => {}

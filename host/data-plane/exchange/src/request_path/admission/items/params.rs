@@ -26,7 +26,7 @@ pub(super) fn items(request: &McpCall, params: &Object) -> Vec<Item> {
     };
     match request.method.as_str() {
         "prompts/get" => vec![prompt(params)],
-        "resources/read" => vec![resource(params)],
+        _ if request.reads_uri() => vec![resource(params)],
         "completion/complete" => {
             let reference = params.object("ref");
             let named = reference.has("name").then(|| prompt(&reference));
