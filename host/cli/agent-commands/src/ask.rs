@@ -318,8 +318,15 @@ impl StreamPrinter {
         if text.is_empty() {
             return String::new();
         }
+        // A stream may begin with the chunks so far, in a task.
+        let begun = event
+            .pointer("/task/artifacts")
+            .filter(|_| event.pointer("/task/status/message").is_none())
+            .and_then(|artifacts| artifacts.as_array()?.last());
         let artifact = event
-            .pointer("/artifactUpdate/artifact/artifactId")
+            .pointer("/artifactUpdate/artifact")
+            .or(begun)
+            .and_then(|artifact| artifact.get("artifactId"))
             .and_then(Value::as_str)
             .map(str::to_owned);
         let appends = event
@@ -372,11 +379,13 @@ mod tests {
             (artifact("a", true), ""),
             (artifact("a", true), " three"),
             (artifact("b", true), "four\n"),
+            (json!({"task": {"artifacts": [{"artifactId": "c"}]}}), "fi"),
+            (artifact("c", true), "ve"),
             (json!({"statusUpdate": {}}), "done"),
         ] {
             text.push_str(&printer.piece(&event, message_text));
         }
-        assert_eq!(text, "on it\none two three\nfour\ndone");
+        assert_eq!(text, "on it\none two three\nfour\nfive\ndone");
         assert_eq!(printer.gap(), "\n");
     }
 

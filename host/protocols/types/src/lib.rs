@@ -7,6 +7,7 @@
 
 mod action_type;
 pub mod admin;
+pub mod artifact;
 pub mod audit;
 mod call;
 pub mod cause;

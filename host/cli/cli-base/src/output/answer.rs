@@ -1,5 +1,6 @@
 //! Extracts the text of an A2A response, and formats the line that names its agent.
 
+use kgents_types::artifact;
 use serde_json::Value;
 
 use super::style::{Style, one_line, safe};
@@ -8,7 +9,7 @@ use crate::client::Head;
 /// The printable content of an A2A response.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Content {
-    /// The text parts joined by newlines, or else the data parts as JSON.
+    /// The texts joined by newlines, or else the data parts as JSON. An artifact has one text.
     pub text: String,
     /// The task's state, for example `TASK_STATE_COMPLETED`, if it is a task.
     pub state: Option<String>,
@@ -49,10 +50,10 @@ impl Content {
 /// Extracts the content of a SendMessageResponse or StreamResponse (A2A 1.0, 4.1): the message,
 /// or the task's artifacts and status.
 pub fn content_of(response: &Value) -> Content {
-    let mut parts: Vec<&Value> = Vec::new();
+    let mut parts = Parts::default();
     let mut content = Content::default();
     if let Some(message) = response.get("message") {
-        parts.extend(parts_of(message));
+        parts.add_message(message);
     }
     if let Some(task) = response.get("task") {
         content.task = text_at(task, "id");
@@ -65,22 +66,18 @@ pub fn content_of(response: &Value) -> Content {
             .into_iter()
             .flatten()
         {
-            parts.extend(parts_of(artifact));
+            parts.add_artifact(artifact);
         }
-        parts.extend(
-            task.pointer("/status/message")
-                .into_iter()
-                .flat_map(parts_of),
-        );
+        parts.add_message(task.pointer("/status/message").unwrap_or_default());
         // Some frameworks leave the answer in the history only.
-        if parts.is_empty() && !content.is_running() {
+        if parts.all.is_empty() && !content.is_running() {
             let last = task
                 .get("history")
                 .and_then(Value::as_array)
                 .and_then(|all| all.last());
             let reply =
                 last.filter(|message| text_at(message, "role").as_deref() == Some("ROLE_AGENT"));
-            parts.extend(reply.into_iter().flat_map(parts_of));
+            parts.add_message(reply.unwrap_or_default());
         }
     }
     if let Some(update) = response.get("statusUpdate") {
@@ -88,35 +85,43 @@ pub fn content_of(response: &Value) -> Content {
         content.state = update
             .get("status")
             .and_then(|status| text_at(status, "state"));
-        parts.extend(
-            update
-                .pointer("/status/message")
-                .into_iter()
-                .flat_map(parts_of),
-        );
+        parts.add_message(update.pointer("/status/message").unwrap_or_default());
     }
     if let Some(update) = response.get("artifactUpdate") {
         content.task = text_at(update, "taskId");
-        parts.extend(update.get("artifact").into_iter().flat_map(parts_of));
+        parts.add_artifact(update.get("artifact").unwrap_or_default());
     }
-    content.text = join_parts(&parts);
+    content.text = parts.printable();
     content
 }
 
-fn join_parts(parts: &[&Value]) -> String {
-    let texts: Vec<&str> = parts
-        .iter()
-        .filter_map(|part| part.get("text"))
-        .filter_map(Value::as_str)
-        .collect();
-    if !texts.is_empty() {
-        return safe(&texts.join("\n"));
+/// The parts of a response, and the texts among them.
+#[derive(Default)]
+struct Parts<'a> {
+    all: Vec<&'a Value>,
+    texts: Vec<String>,
+}
+
+impl<'a> Parts<'a> {
+    fn add_message(&mut self, message: &'a Value) {
+        self.all.extend(parts_of(message));
+        let texts = parts_of(message).filter_map(|part| text_at(part, "text"));
+        self.texts.extend(texts);
     }
-    let others: Vec<String> = parts
-        .iter()
-        .filter_map(|part| describe_part(part))
-        .collect();
-    safe(&others.join("\n"))
+
+    fn add_artifact(&mut self, artifact: &'a Value) {
+        self.all.extend(parts_of(artifact));
+        let text = artifact::text(parts_of(artifact), |part| part.get("text")?.as_str());
+        self.texts.extend(text);
+    }
+
+    fn printable(&self) -> String {
+        if !self.texts.is_empty() {
+            return safe(&self.texts.join("\n"));
+        }
+        let others = self.all.iter().filter_map(|part| describe_part(part));
+        safe(&others.collect::<Vec<_>>().join("\n"))
+    }
 }
 
 /// Describes a data or file part.
@@ -233,6 +238,15 @@ mod tests {
         ] {
             assert_eq!(content_of(&response).text, expected, "{response}");
         }
+    }
+
+    #[test]
+    fn the_chunks_of_an_artifact_are_printed_as_one_text() {
+        let artifact = json!({"parts": [{"text": "It is 1"}, {"data": {}}, {"text": "250."}]});
+        let task = json!({"task": {"artifacts": [artifact, artifact]}});
+        assert_eq!(content_of(&task).text, "It is 1250.\nIt is 1250.");
+        let update = json!({"artifactUpdate": {"artifact": artifact}});
+        assert_eq!(content_of(&update).text, "It is 1250.");
     }
 
     #[test]

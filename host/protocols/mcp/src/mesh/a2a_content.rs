@@ -1,6 +1,7 @@
 //! Converts between A2A messages and MCP tool content.
 
 use futures_util::StreamExt;
+use kgents_types::artifact::{self, Content};
 use kgents_types::{
     FailureKind, Message, Operation, Payload, ReplyHead, ResultMetadata, TaskState,
 };
@@ -167,24 +168,29 @@ pub(super) fn answered(payload: &Payload) -> Object {
     let text = std::str::from_utf8(&json).unwrap_or_default();
     let answer: Answer<'_> = serde_json::from_str(text).unwrap_or_default();
     let metadata = ResultMetadata::of(payload);
-    let mut content = Vec::new();
-    let mut structured = None;
     let artifacts = answer.task.iter().flat_map(|task| &task.artifacts);
+    let artifacts = artifacts
+        .flat_map(|artifact| artifact::content(&artifact.parts, |part| part.text.as_deref()));
     let status = answer
         .task
-        .iter()
-        .filter_map(|task| task.status.message.as_ref());
-    let messages: Vec<&MessageView<'_>> = answer
-        .message
-        .iter()
-        .chain(artifacts)
-        .chain(status)
-        .collect();
-    for part in messages.iter().flat_map(|messages| &messages.parts) {
-        if let Some(data) = part.data.filter(|data| data.get().starts_with('{')) {
-            structured.get_or_insert(data);
+        .as_ref()
+        .and_then(|task| task.status.message.as_ref());
+    let [message, status] = [answer.message.as_ref(), status].map(|message| {
+        let parts = message.into_iter().flat_map(|message| &message.parts);
+        parts.map(Content::Other)
+    });
+    let mut content = Vec::new();
+    let mut structured = None;
+    for piece in message.chain(artifacts).chain(status) {
+        match piece {
+            Content::Text(text) => content.push(json!({ "type": "text", "text": text })),
+            Content::Other(part) => {
+                if let Some(data) = part.data.filter(|data| data.get().starts_with('{')) {
+                    structured.get_or_insert(data);
+                }
+                content.extend(block(part));
+            }
         }
-        content.extend(block(part));
     }
     if answer.message.is_none() && answer.task.is_none() {
         // Include the document as text too, for models that ignore structured content.
@@ -280,6 +286,15 @@ mod tests {
         assert_eq!(result["content"][4].get("mimeType"), None);
         assert_eq!(result["structuredContent"], json!({ "n": 1.0 }));
         assert_eq!(result["isError"], json!(false));
+    }
+
+    #[test]
+    fn the_chunks_of_an_artifact_are_one_block_of_text() {
+        let result = result_of(
+            r#"{"task":{"artifacts":[{"parts":[{"text":"It is 1"},{"text":"250."}]},{"parts":[{"text":"Next"}]}]}}"#,
+        );
+        let blocks = ["It is 1250.", "Next"].map(|text| json!({ "type": "text", "text": text }));
+        assert_eq!(result["content"], json!(blocks));
     }
 
     #[test]

@@ -191,12 +191,16 @@ impl TaskSummary {
     }
 
     fn answer(self, id: Option<&str>) -> Payload {
-        let parts = self.artifacts.into_iter().flatten();
-        let [mut artifact, mut task, mut answer] = <[Object; 3]>::default();
-        artifact.set("parts", &parts.collect::<Vec<Raw>>());
+        let artifact = |parts: &Vec<Raw>| {
+            let mut artifact = Object::default();
+            artifact.set("parts", parts);
+            artifact
+        };
+        let artifacts: Vec<Object> = self.artifacts.iter().map(artifact).collect();
+        let [mut task, mut answer] = <[Object; 2]>::default();
         task.set("id", &id);
         task.set("status", &self.status);
-        task.set("artifacts", &[artifact]);
+        task.set("artifacts", &artifacts);
         answer.set("task", &task);
         Payload::of(&answer)
     }
@@ -273,8 +277,8 @@ mod tests {
         let result = a2a_content::result(replied.unwrap()).await.unwrap();
         let content: Vec<Object> = result.read("content").unwrap();
         let texts: Vec<String> = content.iter().filter_map(|one| one.text("text")).collect();
-        assert_eq!(texts[..3], ["one", "two", "three"]);
-        assert!(texts[3].contains("task_id `t`"), "{texts:?}");
+        assert_eq!(texts[..2], ["onetwo", "three"]);
+        assert!(texts[2].contains("task_id `t`"), "{texts:?}");
     }
 
     #[tokio::test]

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use serde::Deserialize;
 
+use crate::artifact;
+
 /// The question marks of Latin, Chinese and Arabic text.
 const MARKS: [char; 3] = ['?', '？', '؟'];
 
@@ -17,25 +19,28 @@ const TAIL_BYTES: usize = 300;
 struct Node<'a> {
     #[serde(borrow)]
     text: Option<Cow<'a, str>>,
-    #[serde(alias = "artifacts")]
     parts: Vec<Node<'a>>,
-    #[serde(
-        alias = "task",
-        alias = "statusUpdate",
-        alias = "artifactUpdate",
-        alias = "artifact"
-    )]
+    artifacts: Vec<Node<'a>>,
+    artifact: Option<Box<Node<'a>>>,
+    #[serde(alias = "task", alias = "statusUpdate", alias = "artifactUpdate")]
     message: Option<Box<Node<'a>>>,
     status: Option<Box<Node<'a>>>,
 }
 
 impl Node<'_> {
-    fn last_text(&self) -> Option<&str> {
+    fn last_text(&self) -> Option<Cow<'_, str>> {
         let nested = self.status.iter().chain(&self.message).map(|node| &**node);
         let mut nested = nested.chain(self.parts.iter().rev());
+        let artifacts = self.artifacts.iter().chain(self.artifact.as_deref());
         self.text
             .as_deref()
+            .map(Cow::Borrowed)
             .or_else(|| nested.find_map(Self::last_text))
+            .or_else(|| artifacts.rev().find_map(Self::artifact_text))
+    }
+
+    fn artifact_text(&self) -> Option<Cow<'_, str>> {
+        artifact::text(&self.parts, |part| part.text.as_deref()).map(Cow::Owned)
     }
 }
 
@@ -83,6 +88,10 @@ mod tests {
             ),
             (
                 json!({ "task": { "status": { "state": "x" }, "artifacts": [said("When?")] } }),
+                true,
+            ),
+            (
+                json!({ "task": { "artifacts": [{ "parts": [{ "text": "When?" }, { "text": " 1" }] }] } }),
                 true,
             ),
             (
