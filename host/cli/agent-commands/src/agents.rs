@@ -3,6 +3,7 @@
 mod add;
 mod last_error;
 mod lifecycle;
+mod secret_folder;
 mod settings;
 
 use std::collections::BTreeMap;

@@ -161,7 +161,12 @@ impl Collected {
                 path.ends_with("target") && root.join(path).parent().is_some_and(is_rust_reflex)
             };
             for file in files_below(&root, |path| !is_build(path)).unwrap_or_default() {
-                self.add(dir, &Path::new(subfolder).join(file));
+                let file = Path::new(subfolder).join(file);
+                self.add(dir, &file);
+                if subfolder == SECRETS {
+                    // It keeps the restored secret out of Git.
+                    self.add(dir, &file.with_file_name(".gitignore"));
+                }
             }
         }
         let real_dir = dir.canonicalize().unwrap_or_default();

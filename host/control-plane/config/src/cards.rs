@@ -7,6 +7,11 @@ use serde_json::value::RawValue;
 
 use crate::read::{parse_node, resources};
 use crate::resources::AgentCard;
+use crate::secrets::with_references_replaced;
+
+/// Takes the place of a file's content while a card is validated, so that a clone of the mesh folder
+/// is valid without `secrets/`. It is a valid URL, argument and header value.
+const STAND_IN: &str = "https://secret.invalid/";
 
 /// Like [`cards_json`], but fails unless the text holds exactly one card.
 pub fn card_json(text: &str) -> Result<String, Vec<Mistake>> {
@@ -53,12 +58,22 @@ pub fn cards_json(text: &str, endpoint: Option<&str>) -> Result<Vec<String>, Vec
         }
         let raw = Payload::parse(json.into()).map_err(|error| invalid(error.to_string()))?;
         let raw = kgents_upstream::endpoint::resolve(raw, None, endpoint);
-        let card = Card::parse(raw).map_err(|failure| {
+        let written = String::from_utf8_lossy(raw.as_bytes()).into_owned();
+        let stand_in = with_references_replaced(&written, |_| Some(STAND_IN.to_owned()));
+        let has_references = stand_in.is_some();
+        let parsed = match stand_in {
+            Some(json) => Card::try_from(bytes::Bytes::from(json)),
+            None => Card::parse(raw),
+        };
+        let card = parsed.map_err(|failure| {
             invalid(match failure.hint {
                 Some(hint) => format!("{}; {hint}", failure.message),
                 None => failure.message,
             })
         })?;
+        if has_references {
+            return Ok(written);
+        }
         Ok(String::from_utf8_lossy(card.raw().as_bytes()).into_owned())
     })
 }

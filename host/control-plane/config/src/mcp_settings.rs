@@ -2,10 +2,13 @@
 //!
 //! Each key of an entry has an effect, is named in a note, or refuses the entry.
 
+mod env_file;
+mod names;
 mod oauth;
 
+use std::cell::RefCell;
 use std::collections::HashSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kgents_config_yaml::{Mistake, Node};
 use kgents_types::resources::CredentialList;
@@ -18,7 +21,7 @@ use crate::servers::Server;
 /// JSON pointers to the server list: Claude and Cursor, VS Code's mcp.json, its settings.json.
 const LISTS: [&str; 4] = ["/mcpServers", "/servers", "/mcp/servers", "/mcp.servers"];
 /// The keys that the mesh uses in an entry with a `command`.
-const PROGRAM_KEYS: [&str; 4] = ["command", "args", "env", "cwd"];
+const PROGRAM_KEYS: [&str; 5] = ["command", "args", "env", "envFile", "cwd"];
 /// The same for an entry with a `url`.
 const REMOTE_KEYS: [&str; 2] = ["url", "headers"];
 /// The same for both.
@@ -62,9 +65,17 @@ pub enum ServerError {
          server"
     )]
     ToolFilter(&'static str),
-    /// The entry has an `envFile`.
-    #[error("`envFile` is not supported; list its variables under `env`")]
-    EnvFile,
+    /// The `envFile` is missing, or is not text.
+    #[error("cannot read the `envFile` `{}`: {why}", path.display())]
+    EnvFile {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        why: String,
+    },
+    /// `envFile` is not a path.
+    #[error("`envFile` must be the path of one file")]
+    EnvFileNotText,
     /// The editor would prompt for a value.
     #[error(
         "the mesh cannot prompt for `${{input:…}}`; use `${{env:NAME}}` and set NAME for `kgents up`"
@@ -98,10 +109,27 @@ fn list_fields(mistakes: &[Mistake]) -> String {
 pub struct Entry {
     /// The server's name in the settings.
     pub name: String,
+    /// An agent name for it, which no other server of the file has.
+    pub label: String,
+    /// The values that the import took from its own environment, for `command`, `args` and `url`.
+    /// They may be secrets.
+    pub expanded: Vec<String>,
     /// The server, `None` if it is disabled, or why it cannot be imported.
     pub server: Result<Option<Server>, ServerError>,
     /// One warning for each setting that was not imported.
     pub notes: Vec<String>,
+}
+
+impl Entry {
+    fn skipped(name: &str, note: String) -> Self {
+        Self {
+            name: name.to_owned(),
+            label: String::new(),
+            expanded: Vec::new(),
+            server: Ok(None),
+            notes: vec![note],
+        }
+    }
 }
 
 /// Parses the servers in `text`, the content of `file`; `None` if it is not a settings file.
@@ -134,19 +162,23 @@ pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, SettingsError>
         .iter()
         .any(|name| folder.ends_with(name));
     let workspace = folder.parent().filter(|_| is_hidden).unwrap_or(folder);
-    let mut names = HashSet::new();
+    let all: Vec<&str> = servers.iter().map(|(name, _)| name.as_str()).collect();
+    let mut seen = HashSet::new();
     let entry = |(name, raw): (&String, &Value)| {
-        if !names.insert(name.clone()) {
-            return Entry {
-                name: name.clone(),
-                server: Ok(None),
-                notes: vec!["skipped in a further list, because the first has it".to_owned()],
-            };
+        if !seen.insert(name.clone()) {
+            let note = "skipped in a further list, because the first has it";
+            return Entry::skipped(name, note.to_owned());
         }
         let mut notes = Vec::new();
-        let server = server(raw.clone(), workspace, &mut notes);
+        let mut expanded = Vec::new();
+        let mut server = server(raw.clone(), workspace, &mut notes, &mut expanded);
+        if let Ok(Some(Server { description, .. })) = &mut server {
+            *description = names::description(name, std::mem::take(description));
+        }
         Entry {
             name: name.clone(),
+            label: names::label(name, &all),
+            expanded,
             server,
             notes,
         }
@@ -165,14 +197,12 @@ fn project_entries(settings: &Value) -> Vec<Entry> {
     let mut entries = Vec::new();
     for (folder, project) in projects.into_iter().flatten() {
         let servers = project.get("mcpServers").and_then(Value::as_object);
-        entries.extend(servers.into_iter().flat_map(Map::keys).map(|name| Entry {
-            name: name.clone(),
-            server: Ok(None),
-            notes: vec![format!(
-                "skipped because it is only for the project `{folder}`; move it to the top-level \
-                 `mcpServers`"
-            )],
-        }));
+        let note = format!(
+            "skipped because it is only for the project `{folder}`; move it to the top-level \
+             `mcpServers`"
+        );
+        let names = servers.into_iter().flat_map(Map::keys);
+        entries.extend(names.map(|name| Entry::skipped(name, note.clone())));
     }
     entries
 }
@@ -181,6 +211,7 @@ fn server(
     mut raw: Value,
     workspace: &Path,
     notes: &mut Vec<String>,
+    expanded: &mut Vec<String>,
 ) -> Result<Option<Server>, ServerError> {
     substitute(&mut raw, workspace)?;
     let Value::Object(mut entry) = raw else {
@@ -201,9 +232,6 @@ fn server(
     if let Some(key) = TOOL_FILTERS.into_iter().find(limits_tools) {
         return Err(ServerError::ToolFilter(key));
     }
-    if entry.contains_key("envFile") {
-        return Err(ServerError::EnvFile);
-    }
     entry.retain(|_, value| !value.is_null());
     for alias in ["serverUrl", "httpUrl"] {
         if !entry.contains_key("url")
@@ -218,7 +246,8 @@ fn server(
         None
     };
     remove_unused(&mut entry, notes);
-    expand_now(&mut entry)?;
+    *expanded = expand_now(&mut entry)?;
+    env_file::merge(&mut entry, workspace, notes)?;
     if let Some(command) = entry.get("command").and_then(Value::as_str) {
         // Cursor takes a whole command line here.
         if !entry.contains_key("args") && !workspace.join(command).exists() {
@@ -284,8 +313,14 @@ fn substitute(value: &mut Value, workspace: &Path) -> Result<(), ServerError> {
 }
 
 /// Expands environment variables at import time. At run time the mesh expands them only in
-/// `env` and `headers`.
-fn expand_now(entry: &mut Map<String, Value>) -> Result<(), ServerError> {
+/// `env` and `headers`. Returns the variables' values.
+fn expand_now(entry: &mut Map<String, Value>) -> Result<Vec<String>, ServerError> {
+    let values = RefCell::new(Vec::new());
+    let lookup = |name: &str| {
+        let value = std::env::var(name).ok()?;
+        values.borrow_mut().push(value.clone());
+        Some(value)
+    };
     for (key, value) in entry {
         let texts = match (key.as_str(), value) {
             ("args", Value::Array(items)) => items.as_mut_slice(),
@@ -300,15 +335,23 @@ fn expand_now(entry: &mut Map<String, Value>) -> Result<(), ServerError> {
         };
         for value in texts {
             if let Value::String(text) = value {
-                *text = expanded(key, text)?;
+                *text = expanded_with(key, text, lookup)?;
             }
         }
     }
-    Ok(())
+    Ok(values.into_inner())
 }
 
 fn expanded(key: &str, text: &str) -> Result<String, ServerError> {
-    expand(text, |name| std::env::var(name).ok()).map_err(|source| ServerError::Variable {
+    expanded_with(key, text, |name| std::env::var(name).ok())
+}
+
+fn expanded_with(
+    key: &str,
+    text: &str,
+    lookup: impl Fn(&str) -> Option<String>,
+) -> Result<String, ServerError> {
+    expand(text, lookup).map_err(|source| ServerError::Variable {
         key: key.to_owned(),
         source,
     })

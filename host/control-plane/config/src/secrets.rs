@@ -3,7 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use kgents_types::resources::{AgentCard, CredentialList, Credentials, EnvValue, Program};
+use kgents_types::resources::{
+    AgentCard, CredentialList, Credentials, EnvValue, Program, Spec, secret_reference,
+};
 
 /// Returns the credential files that a JSON card refers to.
 pub fn files(json: &str) -> Vec<PathBuf> {
@@ -16,7 +18,10 @@ pub fn files(json: &str) -> Vec<PathBuf> {
 
 /// Resolves a card's relative paths against the mesh folder `dir`, since the mesh may have been
 /// started in any folder. Plain A2A cards have no paths and are returned unchanged.
+/// Also fills in its [`secret_reference`]s. One whose file is unreadable stays, and so the mesh skips
+/// this card and loads the others.
 pub fn placed(json: String, dir: &Path) -> String {
+    let json = with_references_replaced(&json, |file| content(&dir.join(file))).unwrap_or(json);
     let card = serde_json::from_str::<AgentCard>(&json).ok();
     let has_paths = |card: &AgentCard| {
         card.spec.credentials.is_some()
@@ -55,13 +60,62 @@ fn has_relative_path(program: &Program) -> bool {
         .any(|path| path.is_relative() && path.exists())
 }
 
-fn credential_files(all: Option<&mut CredentialList>) -> impl Iterator<Item = &mut String> {
-    let all = match all {
+/// Replaces each [`secret_reference`] of a JSON card by what `read` gives for its file. `None` if the
+/// card has none.
+pub(crate) fn with_references_replaced(
+    json: &str,
+    read: impl Fn(&str) -> Option<String>,
+) -> Option<String> {
+    if !json.contains("${file:") {
+        return None;
+    }
+    let mut card: AgentCard = serde_json::from_str(json).ok()?;
+    for text in referring_texts(&mut card.spec) {
+        if let Some(content) = secret_reference::file_of(text).and_then(&read) {
+            *text = content;
+        }
+    }
+    serde_json::to_string(&card).ok()
+}
+
+/// The texts that may be a [`secret_reference`].
+fn referring_texts(spec: &mut Spec) -> Vec<&mut String> {
+    let mut texts: Vec<_> = spec.interfaces.iter_mut().map(|one| &mut one.url).collect();
+    if let Some(program) = &mut spec.program {
+        texts.extend(&mut program.command);
+        for value in program.env.values_mut() {
+            if let EnvValue::Text(text) = value {
+                texts.push(text);
+            }
+        }
+    }
+    for credentials in credentials_mut(spec.credentials.as_mut()) {
+        if let Credentials::Header(header) = credentials {
+            texts.extend(&mut header.value);
+        }
+    }
+    texts
+}
+
+/// The text of a referenced file, without the line ending that editors append.
+fn content(file: &Path) -> Option<String> {
+    let bytes = std::fs::read(file).ok()?;
+    let text = kgents_config_yaml::decode(&bytes).ok()?;
+    let line = text.strip_suffix("\r\n").or(text.strip_suffix('\n'));
+    Some(line.unwrap_or(&text).to_owned())
+}
+
+/// The credentials of a card, if it has any.
+pub fn credentials_mut(all: Option<&mut CredentialList>) -> &mut [Credentials] {
+    match all {
         Some(CredentialList::One(one)) => std::slice::from_mut(one),
         Some(CredentialList::Many(many)) => many.as_mut_slice(),
         None => &mut [],
-    };
-    all.iter_mut().filter_map(|one| match one {
+    }
+}
+
+fn credential_files(all: Option<&mut CredentialList>) -> impl Iterator<Item = &mut String> {
+    credentials_mut(all).iter_mut().filter_map(|one| match one {
         Credentials::BearerFile(file) => Some(file),
         Credentials::Header(header) => header.file.as_mut(),
         Credentials::ClientCredentials(client) => client.secret_file.as_mut(),
@@ -82,6 +136,23 @@ mod tests {
         let json = placed(card.to_string(), Path::new("/mesh"));
         let spec = json.parse::<Value>().unwrap()["spec"].take();
         (json, spec)
+    }
+
+    #[test]
+    fn only_the_mesh_folder_fills_in_a_reference_and_a_missing_file_refuses_only_its_card() {
+        let dir = tempfile::tempdir().unwrap();
+        let yaml = "apiVersion: a2a.kgents.io/v1\nkind: AgentCard\nmetadata: {name: a}\n\
+            spec: {description: d, interfaces: [{url: '${file:secrets/url}'}]}\n";
+        let parse = |json: String| kgents_codecs::Card::try_from(bytes::Bytes::from(json));
+        let json = crate::cards::card_json(yaml).unwrap();
+        let missing = parse(placed(json.clone(), dir.path())).unwrap_err();
+        assert!(missing.message.contains("`secrets/url`"), "{missing}");
+
+        let file = dir.path().join("secrets/url");
+        kgents_atomic_file::update(&file, b"http://a.example/?key=1\r\n").unwrap();
+        let card = parse(placed(json.clone(), dir.path())).unwrap();
+        assert_eq!(card.interfaces[0].url, "http://a.example/?key=1");
+        assert!(parse(json).is_err());
     }
 
     #[test]

@@ -16,8 +16,8 @@ const AGENTS_README: &str = include_str!("templates/agents.md");
 const GITIGNORE: &str =
     "# Secrets that cards refer to, and editor temporary files.\nsecrets/\n*.swp\n*~\n";
 const ALLOW_CEDAR: &str = include_str!("templates/allow.cedar");
-const CARD_COMMENT: &str =
-    "# Written by `kgents agents add`. Delete this file to remove the agent.\n";
+const CARD_COMMENT: &str = "# Written by `kgents agents add`. Delete this file to remove the agent.\n\
+     # `kgents agents remove` then deletes its files in secrets/agents/.\n";
 
 /// The folder cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -69,8 +69,8 @@ pub fn allow_policy_id(agent: &str) -> String {
     format!("allow-{agent}")
 }
 
-/// Writes a card like [`put`], with owner-only access: its arguments, URLs and variables may
-/// hold secrets.
+/// Writes a card like [`put`], with owner-only access: an argument or a URL may hold a secret
+/// that was not recognized.
 pub fn put_card(path: &Path, card: &AgentCard) -> Result<(), Error> {
     let yaml = serde_saphyr::to_string(card).unwrap_or_default();
     put_with_mode(path, &format!("{CARD_COMMENT}{yaml}"), 0o600)

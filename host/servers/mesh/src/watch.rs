@@ -10,6 +10,7 @@ use kgents_config::values::CardSource;
 use kgents_config::walk::has_extension;
 use kgents_config::{Config, MeshFile, deciders, folder};
 use kgents_reflex_host::reflexes::{CallHold, Reflexes};
+use kgents_types::resources::secret_reference::ADDED_VALUES;
 use notify::event::{EventKind, ModifyKind};
 use notify::{RecursiveMode, Watcher as _};
 use std::path::{Path, PathBuf};
@@ -195,7 +196,9 @@ impl WatchedFiles {
             (Some(part), Some(_)) if part == deciders::FOLDER => has_extension(path, &["wasm"]),
             (Some(part), Some(_)) => has_extension(path, folder::endings(&part)),
         };
-        is_read || self.cards.iter().any(|card| card.starts_with(path))
+        // A card's references to these files are filled in when it is read.
+        let is_added_value = inside.starts_with(ADDED_VALUES);
+        is_read || is_added_value || self.cards.iter().any(|card| card.starts_with(path))
     }
 }
 

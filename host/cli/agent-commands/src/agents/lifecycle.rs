@@ -10,6 +10,8 @@ use kgents_cli_base::output::one_line;
 use kgents_types::NucleusOperation::RemoveAgent;
 use serde::Serialize;
 
+use super::secret_folder;
+
 #[derive(Serialize)]
 struct Removal<'a> {
     name: &'a str,
@@ -77,6 +79,16 @@ pub async fn remove(args: &RemoveArgs, mesh: &Mesh, context: &Context) -> Result
     });
     for note in &access.notes {
         context.output.note(&format!("note: {}", one_line(note)));
+    }
+    if let Some(dir) = &mesh.run().mesh_dir {
+        let deleted = secret_folder::remove_unused(dir, name).map_err(|error| {
+            let message = format!("`{name}` is removed, but cannot delete its secrets: {error}");
+            Failure::new(Exit::Failed, "SECRETS", message)
+                .hint("delete its folder in secrets/agents/ of the mesh folder")
+        })?;
+        for folder in deleted {
+            context.output.note(&format!("note: deleted {folder}"));
+        }
     }
     Ok(Exit::Done)
 }

@@ -18,6 +18,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kgents_types::cause::{self, mask_secrets};
 use kgents_types::resources::HeaderCredential;
+use kgents_types::resources::secret_reference::is_added_value;
 use kgents_types::{Dialect, Failure, Payload};
 use memchr::memmem;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ enum Place {
 pub struct Secrets(Vec<(Arc<str>, Place)>);
 
 /// The first words of credentials, unlike that of a stand-in such as `not needed`.
-const SCHEMES: [&str; 5] = ["bearer", "basic", "token", "key", "apikey"];
+pub const SCHEMES: [&str; 5] = ["bearer", "basic", "token", "key", "apikey"];
 
 impl Secrets {
     /// The credentials in a URL's userinfo, path and query.
@@ -86,9 +87,12 @@ impl Secrets {
         }
     }
 
-    /// Adds the value of a configured header. One that is written out may be a mere setting.
+    /// Adds the value of a configured header. One that is written out, or that `kgents agents add`
+    /// has put in a file, may be a mere setting.
     pub fn add_header(&mut self, header: &HeaderCredential, value: &str) {
-        if header.value.as_deref() != Some(value) && !detect::is_setting(&header.name, value) {
+        let is_written_out = header.value.as_deref() == Some(value)
+            || header.file.as_deref().is_some_and(is_added_value);
+        if !is_written_out && !detect::is_setting(&header.name, value) {
             self.add(value);
         }
         self.add_setting(&header.name, value);
@@ -148,6 +152,12 @@ impl Secrets {
     fn values(&self, place: Place) -> impl Iterator<Item = &str> {
         let masked = self.0.iter().filter(move |(_, from)| *from <= place);
         masked.map(|(text, _)| &**text)
+    }
+
+    /// Whether `text` contains one of the values, however short.
+    #[must_use]
+    pub fn is_in(&self, text: &str) -> bool {
+        self.values(Place::Error).any(|value| text.contains(value))
     }
 
     /// Masks the credentials in ordinary text.

@@ -1,7 +1,9 @@
 //! Validates an AgentCard resource and converts it to a card.
 
 use kgents_types::json::clip;
-use kgents_types::resources::{AgentCard, Capability, Spec, SpecSkill};
+use kgents_types::resources::{
+    AgentCard, Capability, CredentialList, Credentials, EnvValue, Spec, SpecSkill, secret_reference,
+};
 use kgents_types::{Binding, Failure, Payload, is_label};
 
 use crate::card::builtin::{self, CardTemplate, InterfaceTemplate};
@@ -120,6 +122,24 @@ fn skill(skill: &SpecSkill) -> Skill {
     }
 }
 
+/// The first file that `spec` refers to, and that the reader of the mesh folder has not filled in.
+fn unread_secret(spec: &Spec) -> Option<&str> {
+    let urls = spec.interfaces.iter().map(|interface| &interface.url);
+    let arguments = spec.program.iter().flat_map(|program| &program.command);
+    let variables = spec.program.iter().flat_map(|program| program.env.values());
+    let variables = variables.filter_map(|value| match value {
+        EnvValue::Text(text) => Some(text),
+        EnvValue::File { .. } | EnvValue::Env { .. } => None,
+    });
+    let credentials = spec.credentials.iter().flat_map(CredentialList::as_slice);
+    let headers = credentials.filter_map(|credentials| match credentials {
+        Credentials::Header(header) => header.value.as_ref(),
+        _ => None,
+    });
+    let mut texts = urls.chain(arguments).chain(variables).chain(headers);
+    texts.find_map(|text| secret_reference::file_of(text))
+}
+
 fn check(resource: &AgentCard) -> Result<(), Failure> {
     let AgentCard { metadata, spec, .. } = resource;
     if !is_label(&metadata.name) {
@@ -127,6 +147,12 @@ fn check(resource: &AgentCard) -> Result<(), Failure> {
         return Err(
             refused("`metadata.name`", &problem).hint("1 to 63 lower-case letters, digits and `-`")
         );
+    }
+    if let Some(file) = unread_secret(spec) {
+        let problem = format!("refers to `{}`, which cannot be read", clip(file, 200));
+        return Err(refused("`spec`", &problem).hint(
+            "restore that file; only a card that the operator puts in the mesh folder may refer to one",
+        ));
     }
     match &spec.program {
         None if spec.interfaces.is_empty() => {

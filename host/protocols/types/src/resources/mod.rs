@@ -7,6 +7,7 @@
 mod agent_card;
 mod credentials;
 mod program;
+pub mod secret_reference;
 
 pub use agent_card::{
     AgentCard, ApiVersion, Capability, Kind, Metadata, Spec, SpecInterface, SpecSkill,

@@ -1,5 +1,5 @@
 //! Adds an agent by writing its card to agents/ of the mesh folder, which the running mesh
-//! watches. If the agent does not come up, the file is removed again.
+//! watches, and its secrets to secrets/. If the agent does not come up, the files are removed again.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,6 +13,8 @@ use kgents_types::resources::{AgentCard, CredentialList, Credentials};
 use kgents_upstream::dial::NEEDS_CREDENTIALS;
 use serde_json::Value;
 
+use super::secret_values;
+use crate::agents::secret_folder::{self, SecretFolder};
 use crate::agents::{Registered, server_status};
 use crate::allow::{POLL_INTERVAL, RELOAD_TIMEOUT_MS};
 use kgents_cli_base::Context;
@@ -26,16 +28,18 @@ use kgents_config::templates;
 const RELOAD_TIMEOUT: Duration = Duration::from_millis(RELOAD_TIMEOUT_MS);
 
 /// Writes the card and waits until the mesh has loaded the agent and any MCP tools. A server that
-/// refuses a card without credentials is tried with each user's own login.
+/// refuses a card without credentials is tried with each user's own login. `expanded` has the values
+/// that an import took from its environment.
 ///
 /// # Errors
 /// When the mesh has no folder, the name is taken, or the agent is not up within `timeout`.
 pub async fn add(
     card: &AgentCard,
+    expanded: &[String],
     timeout: Duration,
     context: &Context,
 ) -> Result<Registered, Failure> {
-    let refusal = match add_as_given(card, timeout, context).await {
+    let refusal = match add_as_given(card, expanded, timeout, context).await {
         Err(failure)
             if card.spec.program.is_none()
                 && card.spec.credentials.is_none()
@@ -49,7 +53,7 @@ pub async fn add(
     card.spec.credentials = Some(CredentialList::One(Credentials::AuthorizationCode(
         Box::default(),
     )));
-    let added = add_as_given(&card, timeout, context).await;
+    let added = add_as_given(&card, expanded, timeout, context).await;
     added.map_err(|failure| Failure {
         message: format!("{}\n  with OAuth: {}", refusal.message, failure.message),
         ..failure
@@ -58,6 +62,7 @@ pub async fn add(
 
 async fn add_as_given(
     card: &AgentCard,
+    expanded: &[String],
     timeout: Duration,
     context: &Context,
 ) -> Result<Registered, Failure> {
@@ -84,7 +89,16 @@ async fn add_as_given(
         let why = format!("an agent named `{name}` already exists");
         return Err(usage_error(why).hint("remove it first, or choose another name"));
     }
-    templates::put_card(&path, card).map_err(|error| not_added(error_chain(&error)))?;
+    let mut secrets = SecretFolder::choose(folder, name);
+    let mut card = card.clone();
+    let values = secret_values::take(&mut card.spec, expanded, &secrets.name);
+    let written = secrets
+        .write(&values)
+        .map_err(|error| format!("cannot write `{}`: {error}", secrets.name))
+        .and_then(|()| templates::put_card(&path, &card).map_err(|error| error_chain(&error)));
+    if let Err(why) = written {
+        return Err(undo_secrets(&secrets, not_added(why)));
+    }
     let startup = async {
         let agent = wait_for(name, true, context).await?.ok_or_else(|| {
             not_added(format!("the mesh did not load `{}`", path.display())).hint(
@@ -92,11 +106,15 @@ async fn add_as_given(
                      cards",
             )
         })?;
-        let warnings = if parsed.is_server() {
+        let mut warnings = if parsed.is_server() {
             wait_for_tools(name, &path, timeout, context).await?
         } else {
             problems_of(name, context).await?
         };
+        warnings.extend(replica_warning(&secrets, context));
+        if let Err(error) = secret_folder::remove_unused(folder, name) {
+            warnings.push(format!("cannot delete its earlier secrets: {error}"));
+        }
         let revision = agent.get("revision").cloned().unwrap_or_default();
         Ok(Registered {
             name: name.clone(),
@@ -118,7 +136,28 @@ async fn add_as_given(
         Ok(()) => drop(wait_for(name, false, context).await),
         Err(error) => failure.message += &format!("\ncannot remove `{}`: {error}", path.display()),
     }
-    Err(failure)
+    Err(undo_secrets(&secrets, failure))
+}
+
+fn undo_secrets(secrets: &SecretFolder, mut failure: Failure) -> Failure {
+    if let Err(error) = secrets.undo() {
+        failure.message += &format!("\ncannot remove `{}`: {error}", secrets.name);
+    }
+    failure
+}
+
+/// Replicas share cards through their database, and no secrets.
+fn replica_warning(secrets: &SecretFolder, context: &Context) -> Option<String> {
+    let has_database = || {
+        let state = kgents_cli_base::state::open(&context.data_dir);
+        state.is_ok_and(|state| state.database().is_some())
+    };
+    (secrets.is_written() && has_database()).then(|| {
+        format!(
+            "copy `{}` to the mesh folder of every other replica; a standby is not ready without it",
+            secrets.name
+        )
+    })
 }
 
 /// Undoes the reservation for an agent that failed to start. Otherwise the corrected card would

@@ -8,6 +8,7 @@
 mod call_settings;
 mod card_file;
 mod credentials;
+mod secret_values;
 
 use std::path::Path;
 
@@ -34,6 +35,8 @@ enum Item {
     Api(Registration),
     /// Written to agents/ of the mesh folder.
     File(Box<AgentCard>),
+    /// The same, with the values that an import took from its environment.
+    Imported(Box<AgentCard>, Vec<String>),
 }
 
 /// The items to add, each with a name for messages. An invalid item holds its error.
@@ -125,14 +128,8 @@ async fn add(
                 .extend(args.has_start_timeout().then(|| unused.to_owned()));
             registered
         }
-        Item::File(mut card) => {
-            call_settings::apply(args, &context.environment.current_dir, &mut card.spec);
-            let mut registered = card_file::add(&card, args.timeout, context).await?;
-            registered
-                .warnings
-                .extend(card_file::exposure(&card, args.cwd.is_some(), context));
-            registered
-        }
+        Item::File(card) => add_file(*card, &[], args, context).await?,
+        Item::Imported(card, expanded) => add_file(*card, &expanded, args, context).await?,
     };
     let mut added = Added::from(registered);
     let Some(policies) = policies else {
@@ -150,6 +147,20 @@ async fn add(
         added.warnings.push(warning.to_owned());
     }
     Ok(added)
+}
+
+async fn add_file(
+    mut card: AgentCard,
+    expanded: &[String],
+    args: &AddArgs,
+    context: &Context,
+) -> Result<Registered, Failure> {
+    call_settings::apply(args, &context.environment.current_dir, &mut card.spec);
+    let mut registered = card_file::add(&card, expanded, args.timeout, context).await?;
+    registered
+        .warnings
+        .extend(card_file::exposure(&card, args.cwd.is_some(), context));
+    Ok(registered)
 }
 
 async fn plan(args: &AddArgs, context: &Context) -> Result<Plan, Failure> {
@@ -307,14 +318,15 @@ fn import_servers(
         let Some(server) = entry.server.transpose() else {
             continue;
         };
-        let name = kgents_types::slug(&entry.name).and_then(|slug| slug.parse().ok());
+        let name = entry.label.parse().ok();
         let item = server
             .map_err(|error| usage(error_chain(&error)))
             .map(|server| Server {
                 pin: args.pin,
                 ..server
             })
-            .and_then(|server| server_card(args.name.as_ref().or(name.as_ref()), &server));
+            .and_then(|server| server_card(args.name.as_ref().or(name.as_ref()), &server))
+            .map(|card| Item::Imported(card, entry.expanded));
         items.push((entry.name, item));
     }
     Ok(Plan {
@@ -351,7 +363,7 @@ fn program(program: &Path, args: &AddArgs, dir: &Path) -> Result<Item, Failure> 
         pin: args.pin,
         ..Server::default()
     };
-    server_card(args.name.as_ref(), &server)
+    server_card(args.name.as_ref(), &server).map(Item::File)
 }
 
 fn remote_server(
@@ -365,10 +377,10 @@ fn remote_server(
         pin: args.pin,
         ..Server::default()
     };
-    server_card(args.name.as_ref(), &server)
+    server_card(args.name.as_ref(), &server).map(Item::File)
 }
 
-fn server_card(name: Option<&Label>, server: &Server) -> Result<Item, Failure> {
+fn server_card(name: Option<&Label>, server: &Server) -> Result<Box<AgentCard>, Failure> {
     let name = name.ok_or_else(|| {
         let what = if server.url.is_some() {
             "server"
@@ -379,7 +391,7 @@ fn server_card(name: Option<&Label>, server: &Server) -> Result<Item, Failure> {
             .hint("kgents agents add --mcp --name files -- npx -y SERVER; or pass a server URL")
     })?;
     let card = servers::resource(name, server).map_err(|mistake| usage(mistake.message))?;
-    Ok(Item::File(Box::new(card)))
+    Ok(Box::new(card))
 }
 
 fn usage(message: String) -> Failure {
