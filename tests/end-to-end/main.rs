@@ -10,6 +10,7 @@
 
 mod accepted;
 mod access;
+mod added_secrets;
 mod agent_commands;
 mod backup;
 mod backup_in_pod;
@@ -80,6 +81,7 @@ mod sidecars;
 mod spin;
 mod stats;
 mod stats_command;
+mod stdio_bridge;
 mod streams;
 mod tasks;
 mod tenants;

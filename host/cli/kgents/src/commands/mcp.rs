@@ -2,9 +2,11 @@
 //! forwards messages to the running mesh with its token, or else as the local operator, and makes no
 //! decisions itself.
 
-use std::cell::RefCell;
+mod startup;
+
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -39,10 +41,11 @@ pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure
         None => ("", &[]),
     };
     let path = format!("{MCP_PATH}{query}");
-    let mesh = context.mesh()?;
-    if stdio {
-        return StdioProxy::new(context, path).serve().await;
-    }
+    let mesh = match context.mesh() {
+        Err(error) if !stdio || !startup::is_mesh_down(&error) => return Err(error.into()),
+        Ok(mesh) if !stdio => mesh,
+        _ => return StdioProxy::new(context, path).serve().await,
+    };
     let base = mesh.run().url_for_callers();
     let url = base.map(|base| format!("{base}{path}"));
     let place = url
@@ -100,6 +103,10 @@ struct StdioProxy<'a> {
     session: RefCell<Option<HeaderValue>>,
     /// The client's `initialize` request, replayed if the mesh restarts.
     initialize_request: RefCell<Bytes>,
+    /// Held while a lost session is replaced, so that concurrent requests share the new one.
+    reinitializing: Mutex<()>,
+    /// Whether the latest attempt found no mesh.
+    is_waiting: Cell<bool>,
     /// By tool name, the input schemas that mirror arguments into HTTP headers.
     tool_schemas: RefCell<HashMap<String, Object>>,
     out: Mutex<Stdout>,
@@ -112,6 +119,8 @@ impl<'a> StdioProxy<'a> {
             path,
             session: RefCell::default(),
             initialize_request: RefCell::default(),
+            reinitializing: Mutex::default(),
+            is_waiting: Cell::default(),
             tool_schemas: RefCell::default(),
             out: Mutex::new(tokio::io::stdout()),
         }
@@ -170,8 +179,10 @@ impl<'a> StdioProxy<'a> {
                     all.push(forwarding);
                 }
                 Ok(Message::Notification { method, params }) => {
-                    if method == "notifications/cancelled" && self.session.borrow().is_none() {
-                        // Over HTTP, a request is cancelled by closing its connection.
+                    let closes = self.session.borrow().is_none() || self.is_waiting.get();
+                    if method == "notifications/cancelled" && closes {
+                        // Without a session, a request is cancelled by closing its connection. One
+                        // that waits for the mesh must not be sent later.
                         let id = params.get("requestId").map(|id| id.get());
                         id.and_then(|id| cancellations.remove(id));
                         continue;
@@ -202,15 +213,17 @@ impl<'a> StdioProxy<'a> {
     /// Sends a message or a batch to the mesh, and writes the response to stdout.
     async fn forward(&self, id: Option<Id>, headers: HeaderMap, body: Bytes) {
         let is_request = id.is_some() || message::is_batch(&body);
-        let mut response = self.send(Method::POST, headers.clone(), body.clone()).await;
+        let session = self.session.borrow().clone();
+        let mut response = self.post(&headers, &body).await;
         let status = response.as_ref().map(Response::status).ok();
-        let has_session = self.session.borrow().is_some();
-        if has_session && status == Some(StatusCode::NOT_FOUND) && self.reinitialize().await {
-            response = self.send(Method::POST, headers, body).await;
+        if let Some(lost) = session.filter(|_| status == Some(StatusCode::NOT_FOUND))
+            && self.reinitialize(&lost).await
+        {
+            response = self.post(&headers, &body).await;
         } else if status == Some(StatusCode::BAD_REQUEST)
             && let Some(headers) = self.refreshed_headers(&headers, &body).await
         {
-            response = self.send(Method::POST, headers, body).await;
+            response = self.post(&headers, &body).await;
         }
         let relayed = match response {
             Ok(answer) => self.relay_response(answer, is_request).await,
@@ -223,15 +236,44 @@ impl<'a> StdioProxy<'a> {
         }
     }
 
-    async fn send(
+    /// Sends a message in the current session, and waits for a mesh that is starting.
+    async fn post(
         &self,
-        method: Method,
-        mut headers: HeaderMap,
-        body: Bytes,
+        headers: &HeaderMap,
+        body: &Bytes,
     ) -> Result<Response<Body>, ConnectError> {
+        let deadline = Instant::now() + startup::TIMEOUT;
+        loop {
+            let headers = self.with_session(headers.clone());
+            let response = self.send(Method::POST, headers, body.clone()).await;
+            let outcome = response.as_ref().map(Response::status);
+            if !startup::should_retry(outcome, body) || Instant::now() >= deadline {
+                self.is_waiting.set(false);
+                return response;
+            }
+            if !self.is_waiting.replace(true) {
+                let why = outcome.map_or_else(|error| error_chain(error), |got| got.to_string());
+                let seconds = startup::TIMEOUT.as_secs();
+                let note = format!("waiting up to {seconds} s for the mesh to start: {why}");
+                self.context.output.note(&note);
+            }
+            tokio::time::sleep(startup::RETRY_DELAY).await;
+        }
+    }
+
+    fn with_session(&self, mut headers: HeaderMap) -> HeaderMap {
         if let Some(session) = self.session.borrow().clone() {
             headers.insert(SESSION, session);
         }
+        headers
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<Response<Body>, ConnectError> {
         // Reconnect each time: the mesh may have restarted, and tokens are short-lived.
         let answer = self
             .context
@@ -244,9 +286,12 @@ impl<'a> StdioProxy<'a> {
         Ok(answer)
     }
 
-    /// Starts a new session after the mesh lost the old one. Returns whether that succeeded.
-    async fn reinitialize(&self) -> bool {
-        self.session.replace(None);
+    /// Starts a new session after the mesh lost the session `lost`. Returns whether there is a new one.
+    async fn reinitialize(&self, lost: &HeaderValue) -> bool {
+        let _guard = self.reinitializing.lock().await;
+        if self.session.borrow().as_ref() != Some(lost) {
+            return true;
+        }
         let initialize_request = self.initialize_request.borrow().clone();
         let response = self
             .send(Method::POST, HeaderMap::new(), initialize_request)
@@ -296,7 +341,8 @@ impl<'a> StdioProxy<'a> {
     /// Relays server notifications to a session-based client, reconnecting indefinitely.
     async fn listen(&self) {
         loop {
-            if let Ok(answer) = self.send(Method::GET, HeaderMap::new(), Bytes::new()).await
+            let headers = self.with_session(HeaderMap::new());
+            if let Ok(answer) = self.send(Method::GET, headers, Bytes::new()).await
                 && answer.status().is_success()
             {
                 let _ = self.relay_response(answer, false).await;
@@ -358,7 +404,7 @@ impl<'a> StdioProxy<'a> {
         list_params.set(META, &params.object(META));
         let headers = self.headers("tools/list", &list_params);
         let list = message::request(Some(&id), "tools/list", &list_params);
-        let answer = self.send(Method::POST, headers, list).await.ok()?;
+        let answer = self.post(&headers, &list).await.ok()?;
         let tools = answer.into_body().collect().await.ok()?.to_bytes();
         self.cache_tool_schemas(&tools);
         let headers = self.headers(&method, &params);
