@@ -12,6 +12,7 @@ mod accepted;
 mod access;
 mod added_secrets;
 mod agent_commands;
+mod ai_catalog;
 mod backup;
 mod backup_in_pod;
 mod bad_agents;

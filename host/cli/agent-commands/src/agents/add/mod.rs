@@ -1,5 +1,5 @@
-//! `kgents agents add`: registers agents from a URL, a file of cards, an MCP client's settings or
-//! a command line.
+//! `kgents agents add`: registers agents from a URL, a file of cards, an MCP client's settings,
+//! an AI Catalog or a command line.
 //!
 //! Most agents are registered through the API. Programs and credentials may be configured only in
 //! the mesh folder, so `card_file` writes a card there for those agents, and for those with
@@ -7,6 +7,7 @@
 
 mod call_settings;
 mod card_file;
+mod catalog;
 mod credentials;
 mod secret_values;
 
@@ -64,10 +65,26 @@ pub async fn run(args: &AddArgs, mesh: &Mesh, context: &Context) -> Result<Exit,
         Some(Allow::Everyone) => Some(allow::policies_of(mesh)?),
         None => None,
     };
-    let Plan { items, is_list } = plan(args, context).await?;
+    let policies = policies.as_deref();
+    match add_all(plan(args, context).await, policies, args, context).await {
+        Err(failure) => {
+            let plan = catalog::instead_of_card(failure, args, context).await;
+            add_all(plan, policies, args, context).await
+        }
+        added => added,
+    }
+}
+
+async fn add_all(
+    plan: Result<Plan, Failure>,
+    policies: Option<&Path>,
+    args: &AddArgs,
+    context: &Context,
+) -> Result<Exit, Failure> {
+    let Plan { items, is_list } = plan?;
     let mut report = Report::default();
     for (name, item) in items {
-        let adding = async { add(item?, policies.as_deref(), args, context).await };
+        let adding = async { add(item?, policies, args, context).await };
         match adding.await {
             Ok(added) => report.added.push(added),
             Err(error) if is_list => report.failed.push(NotAdded { name, error }),
@@ -180,7 +197,10 @@ async fn plan(args: &AddArgs, context: &Context) -> Result<Plan, Failure> {
     let is_settings = |file: &Path| walk::has_extension(file, &["json", "jsonc"]);
     let item = match &args.source {
         Source::File(file) if args.mcp && !is_settings(file) => program(file, args, dir)?,
-        Source::File(file) => return from_file(file, args, &credentials, context),
+        Source::File(file) => return from_file(file, args, &credentials, context).await,
+        Source::Url(url) if catalog::is_named_catalog(url.get()) => {
+            return catalog::from_url(url.get(), args, &credentials, context).await;
+        }
         Source::Url(url) if args.mcp && !args.pin && !needs_file => Item::Api(Registration {
             mcp: Some(url.get().to_owned()),
             ..registration
@@ -207,8 +227,8 @@ async fn plan(args: &AddArgs, context: &Context) -> Result<Plan, Failure> {
     })
 }
 
-/// Plans adding the cards in a file, or the servers in an MCP client's configuration.
-fn from_file(
+/// Plans adding the cards in a file, a catalog, or the servers in an MCP client's configuration.
+async fn from_file(
     file: &Path,
     args: &AddArgs,
     credentials: &[Credentials],
@@ -220,6 +240,9 @@ fn from_file(
     let text = read(dir, file).map_err(|why| {
         invalid(format!("`{shown}` {why}")).hint("pass an http:// or https:// URL, or a card file")
     })?;
+    if let Some(plan) = catalog::from_text(&text, args, credentials, context).await {
+        return plan;
+    }
     if let Some(settings) = mcp_settings::read(&text, &dir.join(file)) {
         let entries =
             settings.map_err(|error| invalid(format!("`{shown}`: {}", error_chain(&error))))?;
