@@ -1,6 +1,11 @@
 //! MCP servers that the mesh spawns: their settings, failures, and the tools a routed
 //! request may run.
 
+mod confinement;
+mod official;
+mod shell;
+mod users;
+
 use kgents_tests::process::has;
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{CommandOutput, Mesh, Setup, root, until};
@@ -207,15 +212,18 @@ fn a_program_gets_its_folder_and_variables_from_the_mesh_and_from_files() {
     };
     let servers = json!({
         "a": server(json!({"env": {"KEY": "${OUTER}-${UNSET:-b}"}})),
-        "b": server(json!({"env": {"KEY": {"file": "secrets/key"}}, "cwd": "secrets"})),
+        "b": server(json!({"env": {"KEY": {"file": "secrets/key"}}, "cwd": "notes"})),
     });
     let mesh = Mesh::with(Setup {
         yaml: format!("mcp: {servers}\n"),
-        files: vec![("secrets/key".into(), "filed\n".into())],
+        files: vec![
+            ("secrets/key".into(), "filed\n".into()),
+            ("notes/a".into(), String::new()),
+        ],
         env: vec![("OUTER".into(), "a".into())],
         ..Setup::default()
     });
-    for (name, expected) in [("a", "/mesh with a-b"), ("b", "/mesh/secrets with filed")] {
+    for (name, expected) in [("a", "/work with a-b"), ("b", "/mesh/notes with filed")] {
         let called = mesh.cli(&["call", name, "hi"]).ended(0);
         assert!(called.stdout.contains(expected), "{called:?}");
     }

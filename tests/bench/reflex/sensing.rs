@@ -84,6 +84,7 @@ impl Mesh {
                 answer: second,
                 probe: second,
             },
+            programs: Default::default(),
             accept: 0.8,
             locality: kgents_routing::pipeline::Locality::default(),
             fallback: None,

@@ -63,7 +63,7 @@ fn lead(server: &Postgres, url: &str) -> (Database, Lease) {
 }
 
 /// A replica that keeps its address. The agent `planner` has a budget of `tokens`.
-fn replica(server: &Postgres, url: &str, tokens: u64) -> Setup {
+pub fn replica(server: &Postgres, url: &str, tokens: u64) -> Setup {
     let budget = budget("planner", &format!("tokens: {tokens}, window: total"));
     let files = [
         ("policies/all.cedar", POLICY),
@@ -77,7 +77,7 @@ fn replica(server: &Postgres, url: &str, tokens: u64) -> Setup {
 }
 
 /// Starts replicas that serve `agent`. The first one leads.
-fn start<const COUNT: usize>(agent: &Agent, setup: impl Fn() -> Setup) -> [Mesh; COUNT] {
+pub fn start<const COUNT: usize>(agent: &Agent, setup: impl Fn() -> Setup) -> [Mesh; COUNT] {
     let replicas: [Mesh; COUNT] = std::array::from_fn(|_| Mesh::with(setup()));
     replicas[0].json(&["agents", "add", &agent.card_url()]);
     replicas

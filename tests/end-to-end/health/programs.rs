@@ -10,11 +10,15 @@ fn mesh_with_program() -> Mesh {
     let server = json!({
         "command": ["python3", root().join("tests/peers/blocking.py")],
         "env": {"TOKEN": {"file": SECRET}},
+        "cwd": "work",
         "timeout": "3s",
     });
     Mesh::with(Setup {
         yaml: format!("health: {{every: 200ms, timeout: 500ms}}\nmcp: {{program: {server}}}\n"),
-        files: vec![(SECRET.into(), "old".into())],
+        files: vec![
+            (SECRET.into(), "old".into()),
+            ("work/a".into(), String::new()),
+        ],
         ..Setup::default()
     })
 }
@@ -75,7 +79,7 @@ fn a_new_secret_restarts_a_program_and_its_calls_in_flight_end() {
     std::thread::scope(|scope| {
         let working = scope.spawn(|| call(&client, "work").text());
         until("the call", || {
-            mesh.dir().join("working").exists().then_some(())
+            mesh.dir().join("work/working").exists().then_some(())
         });
         mesh.write(SECRET, "new");
         assert!(working.join().unwrap().contains(&format!("{first} old")));

@@ -53,9 +53,15 @@ pub struct AddArgs {
     /// up`. Can be repeated
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, requires = "mcp")]
     pub env: Vec<(String, EnvValue)>,
-    /// The program's working directory [default: the current folder]
+    /// The program's working directory [default: each user's own folder]
     #[arg(long, value_name = "DIR", requires = "mcp")]
     pub cwd: Option<PathBuf>,
+    /// Let all users share one process. Only for a program that keeps no state
+    #[arg(long)]
+    pub shared: bool,
+    /// Run the program without Landlock, so that it can reach the mesh's own files
+    #[arg(long)]
+    pub unconfined: bool,
     /// Timeout for the program to start and list its tools
     #[arg(long, default_value = START_TIMEOUT, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub timeout: Duration,

@@ -27,7 +27,7 @@ pub(crate) const REPLACED: &str = "replaced";
 /// The file with the cluster's private keys in a federation.
 pub(crate) const FEDERATION_KEYS: &str = "federation/keys.json";
 /// Entries of the data folder that belong to the machine. They are neither archived nor replaced.
-pub(crate) const LOCAL: [&str; 4] = ["lock", "sidecars", "lost+found", REPLACED];
+pub(crate) const LOCAL: [&str; 5] = ["lock", "sidecars", "programs", "lost+found", REPLACED];
 
 /// The files of a mesh folder, by their path in it.
 pub(crate) type MeshFiles = BTreeMap<PathBuf, Vec<u8>>;

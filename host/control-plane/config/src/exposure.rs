@@ -1,14 +1,19 @@
-//! Finds programs that are given the mesh folder or the data folder. A caller of such a server could
-//! write itself a policy, or read the mesh's keys.
+//! Finds programs that are given the mesh folder or the data folder. Unless such a program is
+//! confined, its callers could write themselves a policy, or read the mesh's keys.
 
 use std::path::{Path, PathBuf};
 
+use kgents_types::resources::secret_reference::is_added_value;
 use kgents_types::resources::{AgentCard, EnvValue, Program};
+use kgents_upstream::dial::programs::{Confinement, resolved, starts_container};
+use kgents_upstream::dial::secret_file;
 use kgents_upstream::dial::variables::expand;
 
+use crate::command_paths::SHELLS;
 use crate::folder::Card;
 use crate::layout::{AGENTS, KINDS, MESH_FILE, endings, mesh_file};
 use crate::paths::Environment;
+use crate::programs::SECRET_ENTRIES;
 use crate::walk::has_extension;
 
 /// How to fix each warning.
@@ -31,47 +36,72 @@ pub struct Folders<'a> {
 impl Folders<'_> {
     /// One warning for each program of the mesh folder's cards that is given one of the folders.
     pub fn warnings(&self, cards: &[Card]) -> Vec<String> {
-        let warning = |card: &Card| {
-            let Card::File { path, json } = card else {
-                return None;
-            };
-            let card: AgentCard = serde_json::from_str(json).ok()?;
-            // `agents add` writes the folder in which it was run.
-            let why = self.warning(&card.spec.program?, !path.starts_with(AGENTS))?;
-            Some(format!(
-                "{}: `{}`: {why}",
-                path.display(),
-                card.metadata.name
-            ))
+        let warning = |(path, name, program): (&Path, String, Program)| {
+            // `agents add` may write the folder in which it was run.
+            let why = self.warning(&program, !path.starts_with(AGENTS))?;
+            Some(format!("{}: `{name}`: {why}", path.display()))
         };
-        cards.iter().filter_map(warning).collect()
+        programs(cards).filter_map(warning).collect()
+    }
+
+    /// Says how a program is given one of the folders, if it is, and what follows from that.
+    pub fn warning(&self, program: &Program, is_cwd_chosen: bool) -> Option<String> {
+        let confinement = Confinement::of_kernel();
+        let refusal = self.exposure(program, false, confinement);
+        if let Some((exposure, gap)) = refusal.zip(confinement.gap(program)) {
+            return Some(format!(
+                "{exposure}; the mesh refuses to start it, because {gap}"
+            ));
+        }
+        let exposure = self.exposure(program, is_cwd_chosen, confinement)?;
+        Some(match confinement.gap(program) {
+            Some(gap) => format!("{exposure}, and {gap}"),
+            None => format!(
+                "{exposure}; the program is kept from the mesh's files, and so cannot list that path \
+                 or create files directly in it"
+            ),
+        })
+    }
+
+    /// The paths in a program's arguments, except those that say where its code is.
+    pub(crate) fn served(&self, program: &Program) -> Vec<PathBuf> {
+        let texts = arguments(&program.command).into_iter();
+        texts.filter_map(|text| self.path(&text, program)).collect()
+    }
+
+    /// The paths in a program's arguments and variables, and its `cwd`.
+    pub(crate) fn given(&self, program: &Program) -> Vec<PathBuf> {
+        let values = variables(program).into_iter().map(|(_, text)| text);
+        // `arguments` leaves out the folder of a project, which its tool writes to.
+        let whole = program.command.iter().skip(1).cloned();
+        let texts = arguments(&program.command).into_iter();
+        let texts = texts.chain(whole).chain(values).chain(program.cwd.clone());
+        texts.filter_map(|text| self.path(&text, program)).collect()
     }
 
     /// Says how a program is given one of the folders, if it is. A working directory that only
     /// contains one counts if `is_cwd_chosen`: commands are often run in the home folder.
-    pub fn warning(&self, program: &Program, is_cwd_chosen: bool) -> Option<String> {
-        // Without `cwd` it runs where `kgents up` starts, which is likely one of these.
-        let bases = match &program.cwd {
-            Some(cwd) => vec![self.mesh.join(cwd)],
-            None => vec![self.environment.current_dir.clone(), self.mesh.to_owned()],
-        };
-        let paths = |text: &str| -> Vec<PathBuf> {
-            bases
-                .iter()
-                .filter_map(|base| self.path(text, base))
-                .collect()
-        };
+    pub(crate) fn exposure(
+        &self,
+        program: &Program,
+        is_cwd_chosen: bool,
+        confinement: Confinement,
+    ) -> Option<String> {
+        let path = |text: &str| self.path(text, program);
         let arguments = arguments(&program.command);
         let in_arguments = arguments
             .iter()
             .map(|text| ("an argument".to_owned(), text.clone()));
         for (source, text) in in_arguments.chain(variables(program)) {
-            if let Some(what) = paths(&text).iter().find_map(|path| self.reach(path)) {
+            if let Some(what) = path(&text).and_then(|path| self.reach(&path)) {
                 return Some(format!("{source} gives the program {what}"));
             }
         }
-        let is_default = |cwd: &&String| cwd.as_str() == self.mesh.join("").as_os_str();
-        let cwd = program.cwd.as_ref().filter(|cwd| !is_default(cwd))?;
+        // A container does not get the working directory of its client.
+        let cwd = program
+            .cwd
+            .as_ref()
+            .filter(|_| !starts_container(program))?;
         let cwd = resolved(&self.mesh.join(cwd));
         let is_inside = [self.mesh, self.data]
             .iter()
@@ -84,20 +114,23 @@ impl Folders<'_> {
             .iter()
             .take(1)
             .chain(&arguments)
-            .flat_map(|text| paths(text));
-        let what = self
-            .reach(&cwd)
-            .filter(|_| (is_inside || is_cwd_chosen) && !named.any(explains_cwd))?;
+            .filter_map(|text| path(text));
+        let is_open = is_inside && confinement.gap(program).is_some();
+        let counts = is_open || ((is_inside || is_cwd_chosen) && !named.any(explains_cwd));
+        let what = self.reach(&cwd).filter(|_| counts)?;
         Some(format!("its working directory gives the program {what}"))
     }
 
-    /// The path that a text names; `None` if it seems to be something else, such as a package.
-    fn path(&self, text: &str, base: &Path) -> Option<PathBuf> {
+    /// The path that a text names; `None` if it seems to be something else, such as a package, or
+    /// is in the program's own folder.
+    fn path(&self, text: &str, program: &Program) -> Option<PathBuf> {
+        let cwd = || Some(self.mesh.join(program.cwd.as_ref()?));
         let mut parts = Path::new(text).iter();
         let path = match parts.next()?.to_str()? {
             "~" | "$HOME" | "${HOME}" => Path::new(self.environment.home.as_ref()?).join(parts),
-            "$PWD" | "${PWD}" => base.join(parts),
-            _ => base.join(text),
+            "$PWD" | "${PWD}" => cwd()?.join(parts),
+            _ if Path::new(text).is_absolute() => text.into(),
+            _ => cwd()?.join(text),
         };
         let may_be_created = || text.contains('/') && path.parent().is_some_and(Path::exists);
         (path.exists() || may_be_created()).then(|| resolved(&path))
@@ -111,24 +144,34 @@ impl Folders<'_> {
             let is_read = path.is_dir() || has_extension(path, endings(name));
             subfolder.starts_with(path) || (path.starts_with(&subfolder) && is_read)
         };
+        let is_secret = |entry: &&str| path.starts_with(resolved(&self.mesh.join(entry)));
         let data = resolved(self.data);
         let shown = path.display();
         let reaches_mesh = resolved(&self.mesh.join(settings)).starts_with(path)
-            || KINDS.iter().any(reaches_subfolder);
+            || KINDS.iter().any(reaches_subfolder)
+            || SECRET_ENTRIES.iter().any(is_secret);
         let reaches_data = data.starts_with(path) || path.starts_with(&data);
-        let mesh = format!(
-            "change the policies or settings in the mesh folder `{}`",
-            self.mesh.display()
-        );
-        let data = format!("read the keys in the data folder `{}`", self.data.display());
-        let risk = match (reaches_mesh, reaches_data) {
-            (true, true) => format!("{mesh}, and {data}"),
+        let mesh = format!("the mesh folder `{}`", self.mesh.display());
+        let data = format!("the data folder `{}`", self.data.display());
+        let folders = match (reaches_mesh, reaches_data) {
+            (true, true) => format!("{mesh} and {data}"),
             (true, false) => mesh,
             (false, true) => data,
             (false, false) => return None,
         };
-        Some(format!("`{shown}`, so its callers may be able to {risk}"))
+        Some(format!("`{shown}`, and so files of {folders}"))
     }
+}
+
+/// The programs of a mesh folder's cards, each with its file and its server's name.
+pub fn programs(cards: &[Card]) -> impl Iterator<Item = (&Path, String, Program)> {
+    cards.iter().filter_map(|card| {
+        let Card::File { path, json } = card else {
+            return None;
+        };
+        let card: AgentCard = serde_json::from_str(json).ok()?;
+        Some((path.as_path(), card.metadata.name, card.spec.program?))
+    })
 }
 
 /// The parts of a command's arguments that may be paths on this machine.
@@ -136,6 +179,8 @@ fn arguments(command: &[String]) -> Vec<String> {
     let is_uv = command
         .first()
         .is_some_and(|program| Path::new(program).ends_with("uv"));
+    let is_shell = |part: &String| SHELLS.iter().any(|shell| Path::new(part).ends_with(shell));
+    let has_shell = command.iter().any(is_shell);
     let mut found = Vec::new();
     for (before, argument) in command.iter().zip(command.iter().skip(1)) {
         let (flag, value) = match argument.split_once('=') {
@@ -147,6 +192,8 @@ fn arguments(command: &[String]) -> Vec<String> {
             "--directory" | "--project" if is_uv => {}
             // The path after the colon is the container's.
             "-v" | "--volume" => found.extend(value.split(':').take(1).map(str::to_owned)),
+            // In another language, a `/` is rarely a path.
+            "-c" if !has_shell && value.contains(char::is_whitespace) => {}
             "-c" => found.extend(value.split_whitespace().chain([value]).flat_map(parts)),
             _ => found.extend(parts(value)),
         }
@@ -163,6 +210,8 @@ fn variables(program: &Program) -> Vec<(String, String)> {
             _ if CODE_PATHS.contains(&name.as_str()) => None,
             EnvValue::Text(text) => expand(text, lookup).ok(),
             EnvValue::Env { env } => lookup(env),
+            // `agents add` keeps settings in such files too.
+            EnvValue::File { file } if is_added_value(file) => secret_file(file).ok(),
             EnvValue::File { .. } => None,
         };
         let parts = text.as_deref().map(parts).unwrap_or_default();
@@ -190,15 +239,6 @@ fn parts(value: &str) -> Vec<String> {
     items.chain([value]).map(str::to_owned).collect()
 }
 
-/// Resolves `..` and symbolic links, as far as the path exists.
-fn resolved(path: &Path) -> PathBuf {
-    let of_parent = || Some(resolved(path.parent()?).join(path.file_name()?));
-    path.canonicalize()
-        .ok()
-        .or_else(of_parent)
-        .unwrap_or_else(|| path.to_owned())
-}
-
 #[cfg(unix)]
 #[cfg(test)]
 mod tests {
@@ -214,7 +254,8 @@ mod tests {
         mesh | command: [server, HOME/mesh/policies/new.cedar]
         mesh | command: [server, HOME/mesh/mesh.yaml]
         data | command: [server, HOME/data/identity]
-        mesh | command: [server, .]
+        mesh | command: [server, .], cwd: .
+        mesh | command: [server, secrets/key]
         mesh | command: [server, policies]
         mesh | command: [server, ..], cwd: ../files
         mesh | command: [server, ../mesh], cwd: HOME/files
@@ -233,12 +274,13 @@ mod tests {
         data | command: [server], cwd: HOME/data
         none | command: [npx, -y, "@scope/server"]
         none | command: [server, HOME/files]
+        none | command: [server, .]
         none | command: [server, HOME/files], cwd: HOME
         none | command: [server, HOME/mesh-files, HOME/mesh/notes.json]
         none | command: [server, "https://tickets.example/", ""]
         none | command: [python, server.py]
         none | command: [python, server.py], cwd: HOME
-        none | command: [python, HOME/mesh/server.py], cwd: .
+        none | command: [python, HOME/mesh/server.py]
         none | command: [python, HOME/mesh/agents/server.py]
         none | command: [python, -m, server], env: {PYTHONPATH: HOME/mesh}
         none | command: [uv, --directory, HOME/mesh, run, server.py]
@@ -253,13 +295,19 @@ mod tests {
         for folder in [
             "mesh/policies",
             "mesh/agents",
+            "mesh/secrets",
             "mesh-files",
             "data/identity",
             "files",
         ] {
             std::fs::create_dir_all(home.join(folder)).unwrap();
         }
-        for script in ["server.py", "mesh/server.py", "mesh/agents/server.py"] {
+        for script in [
+            "server.py",
+            "mesh/server.py",
+            "mesh/agents/server.py",
+            "mesh/secrets/key",
+        ] {
             std::fs::write(home.join(script), "").unwrap();
         }
         let mesh = &home.join("mesh");

@@ -253,17 +253,15 @@ fn server(
         if !entry.contains_key("args") && !workspace.join(command).exists() {
             entry.insert("command".to_owned(), command.split_whitespace().collect());
         }
-        let cwd = entry
-            .get("cwd")
-            .and_then(Value::as_str)
-            .map(|cwd| workspace.join(cwd));
-        entry.insert("cwd".to_owned(), json!(cwd.as_deref().unwrap_or(workspace)));
+        if let Some(cwd) = entry.get("cwd").and_then(Value::as_str) {
+            entry.insert("cwd".to_owned(), json!(workspace.join(cwd)));
+        }
     }
     let node = Node::parse(&Value::Object(entry).to_string()).map_err(ServerError::Unparsable)?;
     let server: Server = parse_node(node).map_err(ServerError::Fields)?;
     Ok(Some(Server {
         credentials: login.map(|login| CredentialList::Many(vec![login])),
-        ..server
+        ..server.anchored(workspace)
     }))
 }
 
@@ -389,7 +387,7 @@ mod tests {
                 "env": {"KEY": "${env:KEY}", "PORT": 80, "DEBUG": true}, "autoApprove": []},}}"#,
         );
         let env = json!({"KEY": "${env:KEY}", "PORT": "80", "DEBUG": "true"});
-        let program = json!({"command": ["npx", "/p/docs"], "env": env, "cwd": "/p"});
+        let program = json!({"command": ["npx", "/p/docs"], "env": env});
         assert_eq!(found[0].as_ref().unwrap()["program"], program);
     }
 

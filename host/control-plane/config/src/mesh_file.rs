@@ -15,6 +15,7 @@ use crate::federation::Federation;
 use crate::kubernetes::Kubernetes;
 use crate::oauth::OAuth;
 use crate::owners::Owners;
+use crate::programs::Programs;
 use crate::providers::{Alias, Provider, Reservations};
 use crate::servers::Server;
 use crate::sidecars::{Sidecars, Tls};
@@ -101,6 +102,8 @@ pub struct MeshFile {
     /// MCP servers, by agent name.
     #[schemars(extend("propertyNames" = {"format": "kgents-label"}))]
     pub mcp: BTreeMap<Label, Server>,
+    /// The processes of local MCP servers.
+    pub programs: Programs,
     /// Providers of language models, by name.
     #[schemars(extend("propertyNames" = {"format": "kgents-label"}))]
     pub providers: BTreeMap<Label, Provider>,
@@ -338,6 +341,7 @@ impl Default for MeshFile {
             approvals: Approvals::default(),
             delegation: Delegation::default(),
             upstreams: Upstreams::default(),
+            programs: Programs::default(),
             notifications: Notifications::default(),
             fallback: None,
             thresholds: Thresholds::default(),

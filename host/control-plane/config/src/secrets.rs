@@ -7,6 +7,8 @@ use kgents_types::resources::{
     AgentCard, CredentialList, Credentials, EnvValue, Program, Spec, secret_reference,
 };
 
+use crate::command_paths::{Dot, anchor};
+
 /// Returns the credential files that a JSON card refers to.
 pub fn files(json: &str) -> Vec<PathBuf> {
     let Ok(mut card) = serde_json::from_str::<AgentCard>(json) else {
@@ -40,16 +42,16 @@ pub fn placed(json: String, dir: &Path) -> String {
                 resolve(file);
             }
         }
-        if program.cwd.is_some() || !has_relative_path(program) {
-            resolve(program.cwd.get_or_insert_default());
-        }
+        program.cwd.iter_mut().for_each(resolve);
+        let here = std::env::current_dir()
+            .ok()
+            .filter(|_| has_relative_path(program));
+        anchor(program, here.as_deref().unwrap_or(dir), Dot::Own);
     }
     serde_json::to_string(&card).unwrap_or(json)
 }
 
-/// Whether a command refers to a path relative to the mesh's working directory. Such a program
-/// must run there: in the mesh folder it would not find its script, or `.` would expose the
-/// mesh's policies to it.
+/// Whether a command refers to a path relative to the mesh's working directory.
 fn has_relative_path(program: &Program) -> bool {
     let values = program
         .command
@@ -57,7 +59,7 @@ fn has_relative_path(program: &Program) -> bool {
         .filter_map(|argument| argument.rsplit('=').next());
     values
         .map(Path::new)
-        .any(|path| path.is_relative() && path.exists())
+        .any(|path| path.is_relative() && path != Path::new(".") && path.exists())
 }
 
 /// Replaces each [`secret_reference`] of a JSON card by what `read` gives for its file. `None` if the
@@ -169,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn a_program_runs_in_the_mesh_folder_unless_it_names_a_path_here() {
+    fn a_program_has_no_working_directory_unless_it_names_or_needs_one() {
         let cwd = |program: Value| resolve(json!({"program": program})).1["program"]["cwd"].take();
-        assert_eq!(cwd(json!({"command": ["node", "absent.js"]})), "/mesh/");
+        assert_eq!(cwd(json!({"command": ["node", "absent.js"]})), Value::Null);
         assert_eq!(
             cwd(json!({"command": ["node", "."], "cwd": "files"})),
             "/mesh/files"
         );
-        assert_eq!(cwd(json!({"command": ["node", "."]})), Value::Null);
+        assert_eq!(cwd(json!({"command": ["node", "."]})), "/mesh");
     }
 }

@@ -1,6 +1,7 @@
 //! `mcp` in mesh.yaml: MCP servers, and the AgentCard resource for each.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use kgents_config_yaml::Mistake;
 use kgents_types::Binding;
@@ -11,6 +12,7 @@ use kgents_types::resources::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::command_paths::{Dot, anchor};
 use crate::values::{HttpUrl, Label};
 
 /// An MCP server: either a `url` to connect to or a `command` to start.
@@ -27,8 +29,12 @@ pub struct Server {
     /// The program's environment variables. It inherits only PATH, HOME and similar ones from
     /// the mesh.
     pub env: BTreeMap<String, EnvValue>,
-    /// The program's working directory, relative to the mesh folder; by default the mesh folder.
+    /// The program's working directory, relative to the mesh folder; by default each user's own folder.
     pub cwd: Option<String>,
+    /// Whether all users share one process. Only for a program that keeps no state.
+    pub shared: bool,
+    /// Whether the program runs without Landlock, and so can reach the mesh's own files.
+    pub unconfined: bool,
     /// The transport, as in the settings of MCP clients. It is ignored: the mesh detects the
     /// transport.
     #[serde(rename = "type")]
@@ -50,6 +56,38 @@ pub struct Server {
     /// The names of the caller's headers that the mesh passes on, such as `X-Request-Id`.
     #[serde(rename = "forwardHeaders")]
     pub forward_headers: Vec<String>,
+}
+
+impl Server {
+    /// The same server, whose relative paths name the same files in any working directory. They are
+    /// relative to `base`.
+    #[must_use]
+    pub fn anchored(self, base: &Path) -> Self {
+        let Some(mut program) = self.program() else {
+            return self;
+        };
+        anchor(&mut program, base, Dot::Base);
+        Self {
+            command: Command::List(program.command),
+            args: Vec::new(),
+            cwd: program.cwd,
+            ..self
+        }
+    }
+
+    fn program(&self) -> Option<Program> {
+        let command = match &self.command {
+            Command::List(command) => command.as_slice(),
+            Command::Program(program) => std::slice::from_ref(program),
+        };
+        (!command.is_empty()).then(|| Program {
+            command: [command, &self.args].concat(),
+            cwd: self.cwd.clone(),
+            env: self.env.clone(),
+            shared: self.shared,
+            unconfined: self.unconfined,
+        })
+    }
 }
 
 /// A program, alone or with its arguments.
@@ -75,12 +113,8 @@ pub fn card(name: &Label, server: &Server) -> Result<String, Mistake> {
 
 /// Builds the AgentCard of an MCP server. Fails unless exactly one of `url` and `command` is set.
 pub fn resource(name: &Label, server: &Server) -> Result<AgentCard, Mistake> {
-    let command = match &server.command {
-        Command::List(command) => command.as_slice(),
-        Command::Program(program) => std::slice::from_ref(program),
-    };
-    let (interface, program) = match (&server.url, command.is_empty()) {
-        (Some(url), true) => {
+    let (interface, program) = match (&server.url, server.program()) {
+        (Some(url), None) => {
             let interface = SpecInterface {
                 url: url.get().to_owned(),
                 binding: Binding::Mcp,
@@ -88,14 +122,7 @@ pub fn resource(name: &Label, server: &Server) -> Result<AgentCard, Mistake> {
             };
             (Some(interface), None)
         }
-        (None, false) => {
-            let program = Program {
-                command: [command, &server.args].concat(),
-                cwd: server.cwd.clone(),
-                env: server.env.clone(),
-            };
-            (None, Some(program))
-        }
+        (None, Some(program)) => (None, Some(program)),
         _ => {
             let path = format!("mcp.{}", name.get());
             return Err(Mistake::whole(

@@ -18,7 +18,7 @@ use crate::version;
 /// The method that opens a stream of notifications.
 pub const LISTEN: &str = "subscriptions/listen";
 /// The first notification of that stream, which lists the accepted subscriptions.
-pub(crate) const ACKNOWLEDGED: &str = "notifications/subscriptions/acknowledged";
+pub const ACKNOWLEDGED: &str = "notifications/subscriptions/acknowledged";
 /// Legacy methods that this revision removed.
 const REMOVED: [&str; 5] = [
     "initialize",

@@ -10,8 +10,10 @@ pub mod sidecars;
 
 use crate::deciders;
 use crate::listener::Addresses;
-use kgents_config::{Config, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range};
+use kgents_config::programs::MeshFiles;
+use kgents_config::{Config, Environment, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range};
 use kgents_nucleus::{HistorySettings, Settings};
+use kgents_upstream::dial::programs::ProgramSettings;
 use kgents_upstream::dial::{Allow, Timeouts};
 use prepared::Prepared;
 use std::net::SocketAddr;
@@ -74,6 +76,7 @@ pub(crate) fn nucleus(
         notify: allow(&config.mesh.notifications.allow, addresses),
         allow: allow(&config.mesh.upstreams.allow, addresses),
         timeouts: timeouts(config),
+        programs: programs(config)?,
         accept: config.mesh.thresholds.accept as f32,
         locality: locality(config),
         fallback: config
@@ -101,6 +104,18 @@ pub(crate) fn nucleus(
         encoder,
         decisions: decisions(config),
         history: history(config),
+    })
+}
+
+fn programs(config: &Config) -> anyhow::Result<ProgramSettings> {
+    let link = kgents_storage_backend::Link::read(&config.data_dir)?;
+    let state_key = link.map(|link| link.settings.key_file);
+    let files = MeshFiles::new(config, Environment::read(), state_key);
+    Ok(ProgramSettings {
+        processes_max: config.mesh.programs.processes as usize,
+        idle: config.mesh.programs.idle.get(),
+        folders: Some(config.data_dir.join(kgents_config::programs::FOLDER)),
+        files: Some(std::sync::Arc::new(files)),
     })
 }
 

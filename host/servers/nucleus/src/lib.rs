@@ -205,6 +205,7 @@ impl Nucleus {
         });
         let (connections, login) =
             login::open(&settings, &state, issuer.as_ref(), identity.clone(), &clock)?;
+        let registry = Arc::clone(&state.registry);
         let upstream = Arc::new(
             UpstreamClient::new(
                 settings.allow,
@@ -214,6 +215,9 @@ impl Nucleus {
             )
             .map_err(Error::Tls)?
             .saving_sessions(&session_files)
+            .running_programs(settings.programs, move || {
+                registry.directory().agents().cloned().collect()
+            })
             .with_user_tokens(Arc::clone(&connections) as _)
             .with_pins(Arc::clone(&pins)),
         );

@@ -10,6 +10,7 @@ use kgents_records::store::Retention;
 use kgents_registry::Encode;
 use kgents_registry::cards;
 use kgents_routing::{pipeline, route_cache as decisions};
+use kgents_upstream::dial::programs::ProgramSettings;
 use kgents_upstream::dial::{Allow, Timeouts};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,8 @@ pub struct Settings {
     pub reached_at: Option<String>,
     /// How long to wait for agents.
     pub timeouts: Timeouts,
+    /// How local MCP servers are run.
+    pub programs: ProgramSettings,
     /// The minimum probability at which routing accepts an agent.
     pub accept: f32,
     /// The region, and the preference for this cluster's agents.

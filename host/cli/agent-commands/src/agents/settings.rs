@@ -27,11 +27,14 @@ pub(super) fn facts(agent: &Value) -> Vec<(&'static str, String)> {
         let value = value.as_str().unwrap_or_default();
         ("label", one_line(&format!("{name}={value}")))
     });
+    let flags = ["shared", "unconfined"].into_iter();
+    let flags = flags.filter(|flag| program.get(flag) == Some(&Value::Bool(true)));
     let mut facts = vec![
         ("endpoint", text(settings, "endpoint")),
         ("program", command),
         ("variables", strings(program, "env").join(", ")),
         ("directory", text(program, "cwd")),
+        ("process", flags.collect::<Vec<_>>().join(", ")),
         ("timeout", timeout.unwrap_or_default()),
         ("CA file", text(settings, "ca_file")),
         ("forwards", strings(settings, "forward_headers").join(", ")),

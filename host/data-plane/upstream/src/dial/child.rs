@@ -4,13 +4,15 @@
 
 use super::exit_report::{self, ExitReport, not_running};
 use super::launch::{self, LastOutput, next_line};
-use super::multiplexer::{PendingRequests, QUEUE_CAPACITY, is_handshake};
+use super::multiplexer::{Audience, PendingRequests, QUEUE_CAPACITY, is_handshake};
 use super::process_group::ProcessGroup;
+use super::programs::{Site, SpawnError};
 use super::sent_secrets::Sent;
 use crate::masking::Secrets;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use kgents_mcp::Fault;
+use kgents_mcp::ask::Client;
 use kgents_mcp::message::Message;
 use kgents_mcp::remote::{Outgoing, Received, Wire};
 use kgents_types::cause::{mask_credentials, mask_secrets};
@@ -44,15 +46,27 @@ const DRAIN_POLL: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(super) struct StdioTransport(Arc<Supervisor>);
 
-struct Supervisor {
-    name: String,
-    program: Program,
-    state: tokio::sync::Mutex<State>,
+/// What a transport starts, and for whom.
+pub(super) struct Launch {
+    /// The server's name.
+    pub name: String,
+    pub program: Program,
+    pub site: Site,
+    /// The client that the process is told of.
+    pub client: Client,
+    pub audience: Audience,
     /// Notified on each process start.
-    started: watch::Sender<()>,
-    output: Arc<LastOutput>,
+    pub started: watch::Sender<()>,
+    pub output: Arc<LastOutput>,
     /// Gets the credentials of each process.
-    sent: Arc<Sent>,
+    pub sent: Arc<Sent>,
+}
+
+struct Supervisor {
+    launch: Launch,
+    state: tokio::sync::Mutex<State>,
+    /// The requests of the latest process that takes any, which can be read during a start or stop.
+    latest: parking_lot::Mutex<Option<Arc<PendingRequests>>>,
 }
 
 #[derive(Default)]
@@ -120,27 +134,33 @@ impl Drop for Running {
 }
 
 impl StdioTransport {
-    /// Creates the transport without starting the process. Each start notifies `started`.
-    pub fn new(
-        name: String,
-        program: Program,
-        started: watch::Sender<()>,
-        output: Arc<LastOutput>,
-        sent: Arc<Sent>,
-    ) -> Self {
+    /// Creates the transport without starting the process.
+    pub fn new(launch: Launch) -> Self {
         Self(Arc::new(Supervisor {
-            name,
-            program,
+            launch,
             state: tokio::sync::Mutex::default(),
-            started,
-            output,
-            sent,
+            latest: parking_lot::Mutex::default(),
         }))
     }
 
-    /// The end of what the process has written to standard error.
-    pub fn last_output(&self) -> String {
-        self.0.output.tail()
+    fn open(&self) -> Option<Arc<PendingRequests>> {
+        let latest = self.0.latest.lock().clone();
+        latest.filter(|pending| !pending.is_closed())
+    }
+
+    /// Whether a process is running and takes requests.
+    pub fn is_running(&self) -> bool {
+        self.open().is_some()
+    }
+
+    /// Whether a request waits for its response.
+    pub fn is_busy(&self) -> bool {
+        self.open().is_some_and(|pending| pending.is_busy())
+    }
+
+    /// How long the process has sent nothing, although it was sent a request.
+    pub fn silence(&self) -> Option<Duration> {
+        self.open()?.silence()
     }
 
     /// Stops the process. The next request starts a new one, without a backoff.
@@ -164,7 +184,7 @@ impl StdioTransport {
     /// Replaces a process whose secret files have changed. Its calls get `timeout` to end.
     pub async fn stop_if_secrets_changed(&self, timeout: Duration) {
         let is_stale = |running: &Running| {
-            let values = launch::file_values(&self.0.program);
+            let values = launch::file_values(&self.0.launch.program);
             values.is_some() && values != running.file_values
         };
         self.stop_if("a secret file has changed", timeout, is_stale)
@@ -178,11 +198,12 @@ impl StdioTransport {
         };
         let output = loggable(&running.startup, &running.pending);
         tracing::warn!(
-            server = self.0.name,
+            server = self.0.launch.name,
             output,
             "restarting the MCP server: {why}"
         );
         state.started = None;
+        *self.0.latest.lock() = None;
         if grace.is_zero() || !running.pending.is_busy() {
             // Under the lock, since the next process may need this one's port or files.
             return running.end().await;
@@ -205,6 +226,14 @@ impl Wire for StdioTransport {
 
     fn is_shared(&self) -> bool {
         true
+    }
+
+    fn shared_client(&self) -> Client {
+        self.0.launch.client.clone()
+    }
+
+    fn has_one_user(&self) -> bool {
+        self.0.launch.audience == Audience::OneUser
     }
 
     fn ends_with_mesh(&self) -> bool {
@@ -238,7 +267,7 @@ impl Supervisor {
 
     /// The fault for a request that was not sent, and so is safe to retry.
     fn not_sent(&self) -> Fault {
-        Fault::unsent(format!("`{}` is not running", self.name))
+        Fault::unsent(format!("`{}` is not running", self.launch.name))
     }
 
     /// Returns the running process. Only a handshake message starts a new one.
@@ -268,49 +297,63 @@ impl Supervisor {
                 (state.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX)
             };
         }
+        let running = self.start().await;
         state.started = Some(now);
-        let running = self.start().map_err(|failure| {
+        let running = running.map_err(|failure| {
             state.report = Some(ready(failure.clone()).boxed().shared());
             Fault::unreachable(failure)
         })?;
         let found = running.connection();
         state.report = Some(running.report.clone());
+        *self.latest.lock() = Some(Arc::clone(&running.pending));
         state.running = Some(running);
-        self.started.send_replace(());
+        self.launch.started.send_replace(());
         Ok(found)
     }
 
-    fn start(&self) -> Result<Running, Failure> {
+    async fn start(&self) -> Result<Running, Failure> {
         let failed = |what: &str, why: String| {
-            tracing::error!(server = self.name, why, "failed to start the MCP server");
-            let failure = not_running(&self.name, what, Cause::ProgramNotStarted).with_detail(&why);
-            self.output.push(why, true);
+            tracing::error!(
+                server = self.launch.name,
+                why,
+                "failed to start the MCP server"
+            );
+            let failure =
+                not_running(&self.launch.name, what, Cause::ProgramNotStarted).with_detail(&why);
+            self.launch.output.push(why, true);
             failure
         };
         // Read first, so that a change during the start is noticed later.
-        let file_values = launch::file_values(&self.program);
-        let (mut command, values) = launch::command(&self.program).map_err(|error| {
+        let file_values = launch::file_values(&self.launch.program);
+        let (command, values) = launch::command(&self.launch.program).map_err(|error| {
             failed(
                 "the `env` or `cwd` of its program cannot be used",
                 kgents_types::error_chain(&error),
             )
         })?;
-        let secrets = launch::credentials(&self.program, &values);
-        let given = (&self.program.command, &values);
-        self.sent.note("program", given, || secrets.clone());
-        let mut process = ProcessGroup::start(&mut command).map_err(|error| {
-            let what = match error.kind() {
-                ErrorKind::NotFound => "its program was not found",
-                ErrorKind::PermissionDenied => "its program is not executable",
+        let secrets = launch::credentials(&self.launch.program, &values);
+        let given = (&self.launch.program.command, &values);
+        self.launch.sent.note("program", given, || secrets.clone());
+        let spawned = self.launch.site.spawn(&self.launch.program, command).await;
+        let mut process = spawned.map_err(|error| {
+            let what = match &error {
+                SpawnError::Exposed { .. } => "its program is given the mesh's own files",
+                SpawnError::Start { source, .. } if source.kind() == ErrorKind::NotFound => {
+                    "its program was not found"
+                }
+                SpawnError::Start { source, .. }
+                    if source.kind() == ErrorKind::PermissionDenied =>
+                {
+                    "its program is not executable"
+                }
                 _ => "its program cannot be started",
             };
-            let program = command.as_std().get_program().display();
-            failed(what, format!("cannot start `{program}`: {error}"))
+            failed(what, kgents_types::error_chain(&error))
         })?;
         let (stderr_open, stderr_end) = oneshot::channel();
         let exit = process.exit();
-        let name = self.name.clone();
-        let last = Arc::clone(&self.output);
+        let name = self.launch.name.clone();
+        let last = Arc::clone(&self.launch.output);
         let report = exit_report::of_process(name.clone(), exit, stderr_end, Arc::clone(&last));
         let child = process.first();
         let (Some(input), Some(output), Some(errors)) =
@@ -321,9 +364,9 @@ impl Supervisor {
                 "cannot open its standard streams".to_owned(),
             ));
         };
-        tracing::info!(server = self.name, pid = child.id(), "started");
+        tracing::info!(server = self.launch.name, pid = child.id(), "started");
         let (lines, to_write) = mpsc::channel(QUEUE_CAPACITY);
-        let pending = Arc::<PendingRequests>::default();
+        let pending = PendingRequests::new(self.launch.audience);
         let mut streams = JoinSet::new();
         let input = streams.spawn(write(input, to_write));
         let reading = read(name.clone(), output, Arc::clone(&pending), lines.clone());
@@ -446,6 +489,20 @@ mod tests {
     use kgents_types::resources::EnvValue;
     use std::collections::BTreeMap;
 
+    #[cfg(unix)]
+    fn transport(program: Program) -> StdioTransport {
+        StdioTransport::new(Launch {
+            name: "files".to_owned(),
+            program,
+            site: Site::default(),
+            client: Client::default(),
+            audience: Audience::ManyUsers,
+            started: watch::Sender::default(),
+            output: Arc::default(),
+            sent: Arc::default(),
+        })
+    }
+
     /// Answers once, and ends.
     #[cfg(unix)]
     const ONCE: &str = r#"read line; echo '{"jsonrpc":"2.0","id":1,"result":{}}'"#;
@@ -454,17 +511,10 @@ mod tests {
     #[tokio::test]
     async fn an_exit_ends_pending_requests() {
         let program = Program {
-            cwd: None,
             command: ["sh", "-c", ONCE].map(str::to_owned).to_vec(),
-            env: BTreeMap::new(),
+            ..Program::default()
         };
-        let wire = StdioTransport::new(
-            "once".to_owned(),
-            program,
-            watch::Sender::default(),
-            Arc::default(),
-            Arc::default(),
-        );
+        let wire = transport(program);
         let send = |number, method| {
             let id = Id::number(number).unwrap();
             wire.send(Outgoing {
@@ -499,12 +549,12 @@ mod tests {
         let mut mkfifo = std::process::Command::new("mkfifo");
         assert!(mkfifo.arg(&pipe).status().unwrap().success());
         let program = Program {
-            cwd: None,
             command: ["sh", "-c", LEAVES].map(str::to_owned).to_vec(),
             env: BTreeMap::from([(
                 "PIPE".to_owned(),
                 EnvValue::Text(pipe.display().to_string()),
             )]),
+            ..Program::default()
         };
         // The pipe reaches its end once every process that holds it has exited.
         let (opened_tx, mut opened_rx) = mpsc::channel(1);
@@ -514,13 +564,7 @@ mod tests {
             opened_tx.blocking_send(()).unwrap();
             pipe.read_to_end(&mut Vec::new()).unwrap();
         });
-        let wire = StdioTransport::new(
-            "leaves".to_owned(),
-            program,
-            watch::Sender::default(),
-            Arc::default(),
-            Arc::default(),
-        );
+        let wire = transport(program);
         let id = Id::number(1);
         let request = wire.send(Outgoing {
             body: Some(message::request(
@@ -580,9 +624,9 @@ mod tests {
     #[test]
     fn debug_output_hides_secrets() {
         let program = Program {
-            cwd: None,
             command: vec!["server".to_owned(), "--key=hush".to_owned()],
             env: BTreeMap::from([("KEY".to_owned(), EnvValue::Text("hush".to_owned()))]),
+            ..Program::default()
         };
         assert!(!format!("{program:?}").contains("hush"));
     }

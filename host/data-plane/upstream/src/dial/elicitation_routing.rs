@@ -3,7 +3,7 @@
 //! abandoned. A call that ends rules nothing out, since the server may have stopped waiting for
 //! the reply.
 
-use kgents_mcp::{Fault, fault};
+use kgents_mcp::{Fault, Object, fault};
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -17,6 +17,8 @@ pub(super) struct Call {
     pub caller: String,
     /// When it began.
     pub at: Instant,
+    /// What its client can do.
+    pub capabilities: Object,
 }
 
 /// When each caller last abandoned a call.
@@ -72,6 +74,7 @@ mod tests {
             let call = |(index, caller): (u64, &&str)| Call {
                 caller: (*caller).to_owned(),
                 at: after(index),
+                capabilities: Object::default(),
             };
             let calls: Vec<Call> = (0..).zip(callers).map(call).collect();
             let recipient = abandoned.recipient(calls.iter().zip(0..), after(seconds));

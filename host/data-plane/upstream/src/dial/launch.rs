@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 use tokio::process::Command;
 
 /// The environment variables that a child process inherits from the mesh.
-const INHERITED: [&str; 6] = ["PATH", "HOME", "LANG", "TMPDIR", "SYSTEMROOT", "TZ"];
+const INHERITED: [&str; 5] = ["PATH", "HOME", "LANG", "SYSTEMROOT", "TZ"];
 /// Lines of standard error that are kept: enough for the message above a Node.js stack trace.
 const LINES_MAX: usize = 20;
 /// The most characters of them that a failure keeps.

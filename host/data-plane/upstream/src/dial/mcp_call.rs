@@ -4,6 +4,7 @@ use super::backends::Backend;
 use super::credentials::Callee;
 use super::failures::timed_out;
 use super::own_offers::ListedFor;
+use super::programs::UserClient;
 use super::sent_secrets::differs_by_caller;
 use super::user_login::{CHECK_INTERVAL, Lifetime, Login, LoginServer};
 use super::{UpstreamClient, forwarded_headers};
@@ -14,7 +15,7 @@ use kgents_mcp::catalog::Offer;
 use kgents_mcp::exchange_adapter::{self, REFUSED_ITEM, REFUSED_TOOL, USER_TOKEN};
 use kgents_mcp::modern::LISTEN;
 use kgents_mcp::remote::Remote;
-use kgents_mcp::{Ask, Object, Service as _, message_to_tool_call, trace, unconnected};
+use kgents_mcp::{Ask, Object, Service, message_to_tool_call, trace, unconnected};
 use kgents_ports::ownership::session;
 use kgents_ports::principal::Principal;
 use kgents_ports::trace::TraceContext;
@@ -112,7 +113,8 @@ impl UpstreamClient {
         } else {
             Lifetime::Finite
         };
-        let mut events = remote.unwrap_or(listing).answer(ask);
+        let service = self.service(agent, remote.unwrap_or(listing), call_context);
+        let mut events = service.answer(ask);
         if let Some(activity) = call_context.activity.cloned() {
             events = kgents_mcp::remote::reporting_keep_alives(
                 events,
@@ -235,8 +237,24 @@ impl UpstreamClient {
             headers: forwarded_headers(agent, call_context).collect(),
             meta: trace::inject(Object::default(), call_context.trace.headers()),
         };
-        let remote = remote.unwrap_or(listing);
-        message_to_tool_call::answer(&remote, &offer, message, context).await
+        let service = self.service(agent, remote.unwrap_or(listing), call_context);
+        message_to_tool_call::answer(service.as_ref(), &offer, message, context).await
+    }
+
+    /// What answers a caller: `remote`, or else her own process of a program.
+    fn service(
+        &self,
+        agent: &Agent,
+        remote: Remote,
+        call_context: &CallContext<'_>,
+    ) -> Box<dyn Service> {
+        match agent.card.program.as_ref().and(self.servers.program(agent)) {
+            Some(program) => {
+                let timeout = self.timeout_of(agent);
+                Box::new(UserClient::new(program, call_context.who, timeout))
+            }
+            None => Box::new(remote),
+        }
     }
 
     /// Returns the client of the call's chain; `None` if the call uses the server's shared client.
@@ -303,7 +321,7 @@ fn names_callers(agent: &Agent) -> bool {
 }
 
 /// Whether a request asks only for what the mesh itself lists and watches.
-fn is_listing(ask: &Ask) -> bool {
+pub(super) fn is_listing(ask: &Ask) -> bool {
     if ask.method != LISTEN {
         return LISTING_METHODS.contains(&ask.method.as_str());
     }

@@ -33,6 +33,7 @@ mod own_offers;
 mod pool;
 mod probing;
 mod process_group;
+pub mod programs;
 mod proxy;
 mod redirect;
 mod secrets;
@@ -186,6 +187,34 @@ impl UpstreamClient {
         self
     }
 
+    /// The same client, which runs programs with these settings. It keeps them from the secret files
+    /// of the agents that `agents` lists.
+    #[must_use]
+    pub fn running_programs(
+        mut self,
+        settings: programs::ProgramSettings,
+        agents: impl Fn() -> Vec<Arc<Agent>> + Send + Sync + 'static,
+    ) -> Self {
+        let secret_files = move || {
+            let agents = agents();
+            let files = agents.iter().flat_map(|agent| secrets::files(&agent.card));
+            files.collect()
+        };
+        self.servers.processes = programs::ProcessPool::new(settings, Some(Arc::new(secret_files)));
+        self
+    }
+
+    /// Stops the processes of each user whose SPIFFE ID passes `is_hers`, and deletes her folders.
+    ///
+    /// # Errors
+    /// If a folder cannot be deleted.
+    pub async fn erase_user(
+        &self,
+        is_hers: impl Fn(&str) -> bool + Send + Sync + 'static,
+    ) -> std::io::Result<()> {
+        self.servers.processes.erase_user(is_hers).await
+    }
+
     /// The same client, which offers only the approved tools of pinned servers.
     #[must_use]
     pub fn with_pins(self, pins: Arc<Pins>) -> Self {
@@ -208,7 +237,7 @@ impl UpstreamClient {
             .map_or_else(|| self.servers.offer(agent), |detour| detour.offer(agent))
     }
 
-    /// Stops the program of an MCP server. The next request starts it again.
+    /// Stops the processes of an MCP server. The next request starts one again.
     pub async fn stop_program(&self, agent: &Agent) {
         if let Some(program) = self.servers.program(agent) {
             program.stop("an operator asked for it").await;

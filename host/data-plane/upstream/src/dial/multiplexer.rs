@@ -1,5 +1,6 @@
 //! Multiplexes many callers over one MCP server, by replacing their request ids and progress
-//! tokens with unique ones.
+//! tokens with unique ones. The server's own requests and logs name no call, so most of them are
+//! passed on only if all callers act for one user.
 
 use super::elicitation_routing::{self, AbandonedCalls, Call};
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
@@ -28,9 +30,24 @@ const BROADCAST_PREFIXES: [&str; 3] = [
 /// The only client capability that the mesh offers to a shared server.
 const ELICIT: &str = "elicitation/create";
 
+/// How long a server's request waits for the user's call or stream. A server may ask at once
+/// after the handshake, before the call that has started it is sent.
+const RECIPIENT_WAIT: Duration = Duration::from_secs(1);
+/// How often it looks for one meanwhile.
+const RECIPIENT_POLL: Duration = Duration::from_millis(10);
+
+/// Whom the callers of a server act for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Audience {
+    #[default]
+    ManyUsers,
+    OneUser,
+}
+
 /// The requests in flight to one server, and its notification listeners.
 #[derive(Default)]
 pub(super) struct PendingRequests {
+    audience: Audience,
     waiting: Mutex<HashMap<String, Waiter>>,
     /// Locked after `waiting`.
     abandoned: Mutex<AbandonedCalls>,
@@ -71,8 +88,15 @@ impl Drop for PendingRequest {
 }
 
 impl PendingRequests {
+    pub fn new(audience: Audience) -> Arc<Self> {
+        Arc::new(Self {
+            audience,
+            ..Self::default()
+        })
+    }
+
     /// How long the server has sent nothing, although it was sent a request.
-    pub fn silence(&self) -> Option<std::time::Duration> {
+    pub fn silence(&self) -> Option<Duration> {
         self.silent_since.lock().map(|since| since.elapsed())
     }
 
@@ -115,7 +139,7 @@ impl PendingRequests {
     pub fn wait(
         self: &Arc<Self>,
         id: Id,
-        caller: Option<String>,
+        call: Option<Call>,
         body: Bytes,
         sender: mpsc::Sender<Message>,
         lines: mpsc::Sender<Bytes>,
@@ -125,9 +149,7 @@ impl PendingRequests {
         if self.is_closed() {
             return None;
         }
-        let at = Instant::now();
-        self.silent_since.lock().get_or_insert(at);
-        let call = caller.map(|caller| Call { caller, at });
+        self.silent_since.lock().get_or_insert_with(Instant::now);
         waiting.insert(
             id.as_str().to_owned(),
             Waiter {
@@ -153,8 +175,12 @@ impl PendingRequests {
             (None, _) => return self.listen(sender).then(|| received(receiver, None)),
             (Some(body), None) => (body, None),
             (Some(body), Some(id)) => {
-                let (body, request) =
-                    self.wait(id, outgoing.caller, body, sender, lines.clone())?;
+                let call = outgoing.caller.map(|caller| Call {
+                    caller,
+                    at: Instant::now(),
+                    capabilities: outgoing.capabilities,
+                });
+                let (body, request) = self.wait(id, call, body, sender, lines.clone())?;
                 (body, Some(request))
             }
         };
@@ -163,7 +189,7 @@ impl PendingRequests {
     }
 
     /// Routes a message from the server to its recipient.
-    pub fn take(&self, message: Message, lines: &mpsc::Sender<Bytes>) {
+    pub fn take(self: &Arc<Self>, message: Message, lines: &mpsc::Sender<Bytes>) {
         *self.silent_since.lock() = None;
         self.has_answered.store(true, Ordering::Relaxed);
         match message {
@@ -177,6 +203,11 @@ impl PendingRequests {
                 }
             }
             Message::Response { id: None, .. } => {}
+            Message::Request { id, method, params }
+                if self.audience == Audience::OneUser && method != "ping" =>
+            {
+                self.ask_user(id, method, params, lines.clone());
+            }
             Message::Request { id, method, params } if method == ELICIT => {
                 self.route_elicitation(id, params, lines)
             }
@@ -220,6 +251,62 @@ impl PendingRequests {
         }
     }
 
+    /// The latest call that passes `test`.
+    fn latest_call(&self, test: impl Fn(&Call) -> bool) -> Option<mpsc::Sender<Message>> {
+        let waiting = self.waiting.lock();
+        let calls = waiting.values().filter_map(|waiter| {
+            let call = waiter.call.as_ref().filter(|call| test(call))?;
+            Some((call.at, &waiter.sender))
+        });
+        let latest = calls.max_by_key(|(at, _)| *at);
+        latest.map(|(_, sender)| sender.clone())
+    }
+
+    /// The user's call or stream that gets a request for `method`. A client that cannot answer
+    /// refuses it.
+    fn recipient(&self, method: &str) -> Option<mpsc::Sender<Message>> {
+        let capability = method.split('/').next().unwrap_or_default();
+        let latest_listener = || {
+            let listening = self.listening.lock();
+            listening.iter().rfind(|one| !one.is_closed()).cloned()
+        };
+        self.latest_call(|call| call.capabilities.has(capability))
+            .or_else(latest_listener)
+            .or_else(|| self.latest_call(|_| true))
+    }
+
+    /// Forwards a request to the only user.
+    fn ask_user(
+        self: &Arc<Self>,
+        id: Id,
+        method: String,
+        params: Object,
+        lines: mpsc::Sender<Bytes>,
+    ) {
+        let absent = Fault::new(fault::INTERNAL, "no client of the user is connected");
+        let refusal = message::response(Some(&id), &Err(absent));
+        let recipient = self.recipient(&method);
+        let wanted = method.clone();
+        let deliver = move |recipient: Option<mpsc::Sender<Message>>| {
+            let request = Message::Request { id, method, params };
+            if recipient.is_none_or(|sender| sender.try_send(request).is_err()) {
+                let _ = lines.try_send(refusal);
+            }
+        };
+        // At once if possible, so that it stays ahead of the call's response.
+        if recipient.is_some() {
+            return deliver(recipient);
+        }
+        let pending = Arc::clone(self);
+        tokio::spawn(async move {
+            let deadline = Instant::now() + RECIPIENT_WAIT;
+            while pending.recipient(&wanted).is_none() && Instant::now() < deadline {
+                tokio::time::sleep(RECIPIENT_POLL).await;
+            }
+            deliver(pending.recipient(&wanted));
+        });
+    }
+
     /// Fails the request whose response was unparsable.
     pub fn fail_unparsable(&self, id: Option<&Id>) {
         let message = "the server's response is not a JSON-RPC message, or is too large";
@@ -260,14 +347,22 @@ impl PendingRequests {
             }
             return;
         }
-        // Other notifications, such as log messages, cannot be attributed and are dropped.
-        if !BROADCAST_PREFIXES
+        let is_broadcast = BROADCAST_PREFIXES
             .iter()
-            .any(|prefix| method.starts_with(prefix))
-        {
+            .any(|prefix| method.starts_with(prefix));
+        // A cancellation names a request by an id that the client has not seen.
+        let is_for_user = self.audience == Audience::OneUser && method != "notifications/cancelled";
+        if !is_broadcast && !is_for_user {
             return;
         }
+        let is_for_call = is_for_user && (!is_broadcast || method.ends_with("/list_changed"));
         let notification = Message::Notification { method, params };
+        if let Some(call) = self.latest_call(|_| is_for_call) {
+            let _ = call.try_send(notification.clone());
+            if !is_broadcast {
+                return;
+            }
+        }
         let is_gone = |sender: &mpsc::Sender<Message>| {
             matches!(
                 sender.try_send(notification.clone()),
@@ -403,8 +498,12 @@ mod tests {
                     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
                     let id = Id::number(id).unwrap();
                     let body = message::request(Some(&id), "tools/call", &Object::default());
-                    let waiting =
-                        pending.wait(id, Some(caller.to_owned()), body, sender, lines.clone());
+                    let call = Call {
+                        caller: caller.to_owned(),
+                        at: Instant::now(),
+                        capabilities: Object::default(),
+                    };
+                    let waiting = pending.wait(id, Some(call), body, sender, lines.clone());
                     (waiting.unwrap(), receiver)
                 });
             let receive =

@@ -51,10 +51,7 @@ impl Probe for UpstreamClient {
             backends.retain(|backend| backend.replica.is_ready);
             if let Some(backend) = backends.first().filter(|_| agent.card.program.is_some()) {
                 if let Some(program) = self.servers.program(agent) {
-                    program.stop_if_hung(self.timeout_of(agent)).await;
-                    program
-                        .stop_if_secrets_changed(self.timeout_of(agent))
-                        .await;
+                    program.check(self.timeout_of(agent)).await;
                 }
                 let timeout = self.timeouts.probe;
                 let started = Instant::now();

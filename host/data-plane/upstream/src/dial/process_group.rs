@@ -1,10 +1,11 @@
 //! A child process and its descendants, terminated together: `npx` or a shell runs the actual
-//! server as a separate process.
+//! server as a separate process. A watchdog ends them even if the mesh is killed.
 
 use std::io;
 use std::process::ExitStatus;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 #[cfg(unix)]
@@ -13,10 +14,47 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, wa
 /// How long to wait for an exit after closing standard input, and again after SIGTERM.
 const GRACE: Duration = Duration::from_secs(2);
 
+/// Reads the program's group, and waits until the mesh closes the pipe or dies. It then ends the
+/// program's processes and deletes the folder `$2`.
+///
+/// The target `-1` means every process that the shell may signal. So the script uses it only if `$1`
+/// says that Landlock limits these, and if it cannot signal the mesh.
+#[cfg(unix)]
+const WATCHDOG: &str = r#"trap '' HUP INT TERM
+read -r group
+target=-$group
+[ "$1" = scoped ] && ! kill -0 "$PPID" && [ -d "/proc/$PPID" ] && target=-1
+read -r _
+if [ -n "$group" ] && kill -s TERM -- "$target"; then
+  sleep 2
+  kill -s KILL -- "$target"
+fi
+rm -rf -- "$2"
+"#;
+
 /// A process group. Dropping it kills every process that is left.
 pub(super) struct ProcessGroup {
     child: Child,
     exit: ExitWatch,
+    _watchdog: Watchdog,
+}
+
+/// The processes that a watchdog ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// Those in the program's process group.
+    Group,
+    /// All descendants, also those that have left the group. The calling thread must be in a new
+    /// signal scope of Landlock.
+    SignalScope,
+}
+
+/// Acts when it is dropped.
+pub(super) struct Watchdog {
+    #[cfg(unix)]
+    pipe: io::PipeWriter,
+    #[cfg(not(unix))]
+    _temporary: TempDir,
 }
 
 /// Tells how the leader of a group has ended, without reaping it.
@@ -51,12 +89,16 @@ impl ExitWatch {
     }
 }
 
-impl ProcessGroup {
+impl Watchdog {
     /// Spawns `command` as the leader of a new group.
-    pub fn start(command: &mut Command) -> io::Result<Self> {
+    pub fn start(self, command: &mut Command) -> io::Result<ProcessGroup> {
         #[cfg(unix)]
         command.process_group(0);
         let child = command.kill_on_drop(true).spawn()?;
+        #[cfg(unix)]
+        if let Some(id) = child.id() {
+            io::Write::write_all(&mut &self.pipe, format!("{id}\n").as_bytes())?;
+        }
         let exit = ExitWatch {
             #[cfg(unix)]
             id: child
@@ -64,7 +106,41 @@ impl ProcessGroup {
                 .and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)),
             reaped: Arc::default(),
         };
-        Ok(Self { child, exit })
+        Ok(ProcessGroup {
+            child,
+            exit,
+            _watchdog: self,
+        })
+    }
+}
+
+impl ProcessGroup {
+    /// Starts the watchdog of a new group, which also deletes `temporary`.
+    #[cfg(unix)]
+    pub fn prepare(temporary: TempDir, reach: Reach) -> io::Result<Watchdog> {
+        use std::process::Stdio;
+        let (input, pipe) = io::pipe()?;
+        let reach = match reach {
+            Reach::Group => "group",
+            Reach::SignalScope => "scoped",
+        };
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", WATCHDOG, "kgents-watchdog", reach]);
+        command.arg(temporary.path()).current_dir("/").env_clear();
+        command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        // In its own group, it survives a signal to the mesh's. The runtime reaps it.
+        command.stdin(input).process_group(0).spawn()?;
+        drop(temporary.keep());
+        Ok(Watchdog { pipe })
+    }
+
+    /// Only deletes `temporary` with the group.
+    #[cfg(not(unix))]
+    pub fn prepare(temporary: TempDir, _: Reach) -> io::Result<Watchdog> {
+        Ok(Watchdog {
+            _temporary: temporary,
+        })
     }
 
     /// Watches the group's leader.

@@ -1,8 +1,9 @@
 //! Reads configured secrets from files and environment variables, and turns them into headers.
 
 use http::{HeaderName, HeaderValue, header};
-use kgents_types::resources::Credentials;
+use kgents_types::resources::{Credentials, EnvValue};
 use kgents_types::{Cause, Failure, FailureKind};
+use std::path::PathBuf;
 
 /// The header for a credential that is kept in a file, a variable or the card.
 ///
@@ -63,6 +64,24 @@ pub(super) fn stored(credentials: &Credentials) -> Result<(HeaderName, HeaderVal
             Err(unusable("its credentials need an issued token"))
         }
     }
+}
+
+/// The files that a card's credentials and its program's variables come from.
+pub(super) fn files(card: &kgents_codecs::Card) -> impl Iterator<Item = PathBuf> {
+    let of_credentials = card.credentials.iter().filter_map(|one| match one {
+        Credentials::BearerFile(file) => Some(file),
+        Credentials::Header(header) => header.file.as_ref(),
+        Credentials::ClientCredentials(grant) => grant.secret_file.as_ref(),
+        Credentials::TokenExchange(grant) => grant.secret_file.as_ref(),
+        Credentials::AuthorizationCode(grant) => grant.secret_file.as_ref(),
+        Credentials::Svid | Credentials::BearerEnv(_) => None,
+    });
+    let values = card.program.iter().flat_map(|program| program.env.values());
+    let of_program = values.filter_map(|value| match value {
+        EnvValue::File { file } => Some(file),
+        EnvValue::Text(_) | EnvValue::Env { .. } => None,
+    });
+    of_credentials.chain(of_program).map(PathBuf::from)
 }
 
 /// The failure of a credential that the mesh cannot send.

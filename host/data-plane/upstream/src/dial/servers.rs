@@ -5,13 +5,13 @@ mod offers;
 
 use super::backends::Backend;
 use super::chain_clients::{CLIENT_UNUSED, ChainClients, LatestHop};
-use super::child::StdioTransport;
 use super::credentials::CredentialProvider;
 use super::launch::LastOutput;
 use super::mcp_http::ServerClient;
 use super::mcp_sse::HttpTransport;
 use super::own_offers::OwnOffers;
 use super::pool::Pool;
+use super::programs::{ProcessPool, ProgramServer, ProgramSettings, Registration};
 use super::user_login::{Login, LoginServer, UserTokens};
 use crate::masking::{Secrets, bare_url};
 use futures_util::future::join_all;
@@ -46,6 +46,7 @@ pub(super) struct Servers {
     /// Only the nucleus has them.
     pub user_tokens: Option<Arc<dyn UserTokens>>,
     pub own_offers: OwnOffers,
+    pub processes: Arc<ProcessPool>,
 }
 
 struct ServerState {
@@ -65,8 +66,8 @@ struct ServerState {
     /// Why the last listing failed.
     failure: Option<Failure>,
     output: Arc<LastOutput>,
-    /// The transport to its process, if the mesh runs one.
-    program: Option<StdioTransport>,
+    /// Its processes, if the mesh runs them.
+    program: Option<Registration>,
 }
 
 /// The client of one replica, with its sessions there.
@@ -105,6 +106,7 @@ impl Servers {
             files: None,
             user_tokens: None,
             own_offers: OwnOffers::new(),
+            processes: ProcessPool::new(ProgramSettings::default(), None),
         }
     }
 
@@ -165,13 +167,15 @@ impl Servers {
             let started = server.started.clone();
             let output = Arc::clone(&server.output);
             let sent = self.secrets.sent.entry(&target.name, None);
-            StdioTransport::new(target.name.clone(), program, started, output, sent)
+            let pool = &self.processes;
+            let server = ProgramServer::new(&target.name, program, pool, started, output, sent);
+            Registration(Arc::new(server))
         });
         let mut replica = ReplicaClient {
             url: url.clone(),
             pod,
-            remote: match server.program.clone() {
-                Some(program) => Remote::new(Arc::new(program)),
+            remote: match &server.program {
+                Some(program) => program.0.remote.clone(),
                 None => self.over_http(target.clone(), pod, None, None),
             },
             chains: ChainClients::default(),
@@ -232,6 +236,7 @@ impl Servers {
         for remote in remotes {
             remote.release(session, &[]);
         }
+        self.processes.release(session);
     }
 
     /// Stops the servers that are child processes, and waits for them to exit.
@@ -242,12 +247,13 @@ impl Servers {
             closing.push(replica.remote.close());
             closing.extend(replica.chains.all().map(Remote::close));
         }
-        join_all(closing).await;
+        tokio::join!(join_all(closing), self.processes.close());
     }
 
-    /// The transport to a server's process, once the server has been called.
-    pub fn program(&self, agent: &Agent) -> Option<StdioTransport> {
-        self.known.lock().get(&agent.name)?.program.clone()
+    /// The processes of a server that the mesh runs, once the server has been called.
+    pub fn program(&self, agent: &Agent) -> Option<Arc<ProgramServer>> {
+        let known = self.known.lock();
+        Some(Arc::clone(&known.get(&agent.name)?.program.as_ref()?.0))
     }
 
     /// `chain` has the key and the callers of the only chain that the client serves.

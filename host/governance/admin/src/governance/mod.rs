@@ -119,6 +119,7 @@ impl Governance {
             store: Arc::clone(&retention.store),
             journal: Arc::clone(&retention.journal),
             reflexes: Arc::clone(&retention.reflexes),
+            upstream: Arc::clone(&monitor.upstream),
             changing: Arc::default(),
         };
         let retention = Arc::new(Retention::new(retention)?);

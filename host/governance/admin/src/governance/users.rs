@@ -50,6 +50,7 @@ pub(crate) struct UserService {
     pub store: Arc<Store>,
     pub journal: Arc<Journal>,
     pub reflexes: Arc<Reflexes>,
+    pub upstream: Arc<kgents_upstream::dial::UpstreamClient>,
     /// Held while a removal or a readmission is ordered and stored.
     pub changing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -337,6 +338,10 @@ impl UserService {
                     .map(|failure| ("connections".to_owned(), failure)),
             );
         }
+        let shared = Arc::clone(user);
+        let erased = self.upstream.erase_user(move |svid| shared.has_id(svid));
+        let failure = erased.await.map_err(unavailable).err();
+        failures.extend(failure.map(|failure| ("files of local MCP servers".to_owned(), failure)));
         failures.extend(self.review.revoke_all(user).await);
         Ok(failures.into_iter().map(describe_failure).collect())
     }

@@ -12,13 +12,19 @@ use serde::{Deserialize, Serialize};
 pub struct Program {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// Its environment variables. It inherits only PATH, HOME, LANG, TMPDIR, SYSTEMROOT and TZ
-    /// from the mesh.
+    /// Its environment variables. It inherits only PATH, HOME, LANG, SYSTEMROOT and TZ from the
+    /// mesh.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, EnvValue>,
-    /// Its working directory, relative to the mesh folder; by default the mesh folder.
+    /// Its working directory, relative to the mesh folder; by default each user's own folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cwd: Option<String>,
+    /// Whether all users share one process. Only for a server that keeps no state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
+    /// Whether it runs without Landlock, and so can reach the mesh's own files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unconfined: bool,
 }
 
 /// The value of an environment variable.
@@ -46,6 +52,8 @@ impl std::fmt::Debug for Program {
             .field("command", &self.command.first())
             .field("env", &self.env)
             .field("cwd", &self.cwd)
+            .field("shared", &self.shared)
+            .field("unconfined", &self.unconfined)
             .finish()
     }
 }

@@ -42,9 +42,13 @@ struct ShownProgram<'a> {
     arguments: usize,
     /// The names of its environment variables.
     env: Vec<&'a str>,
-    /// Its working directory, unless that is the mesh folder.
+    /// Its working directory, unless each user has her own.
     #[serde(skip_serializing_if = "Option::is_none")]
     cwd: Option<&'a str>,
+    /// Whether all users share one process.
+    shared: bool,
+    /// Whether it is configured to run without Landlock.
+    unconfined: bool,
 }
 
 impl<'a> Settings<'a> {
@@ -69,6 +73,8 @@ impl<'a> ShownProgram<'a> {
             arguments: program.command.len().saturating_sub(1),
             env: program.env.keys().map(String::as_str).collect(),
             cwd: program.cwd.as_deref(),
+            shared: program.shared,
+            unconfined: program.unconfined,
         }
     }
 }

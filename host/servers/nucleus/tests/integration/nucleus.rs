@@ -53,6 +53,7 @@ fn start(dir: &Path) -> Nucleus {
             answer: Duration::from_secs(60),
             probe: Duration::from_secs(5),
         },
+        programs: Default::default(),
         accept: 0.8,
         locality: kgents_routing::pipeline::Locality::default(),
         fallback: None,

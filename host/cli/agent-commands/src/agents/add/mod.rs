@@ -195,6 +195,11 @@ async fn plan(args: &AddArgs, context: &Context) -> Result<Plan, Failure> {
         ..Registration::default()
     };
     let is_settings = |file: &Path| walk::has_extension(file, &["json", "jsonc"]);
+    let has_program = matches!(&args.source, Source::File(file) if args.mcp || is_settings(file));
+    if (args.shared || args.unconfined) && !has_program {
+        let message = "--shared and --unconfined are only for a program that the mesh starts";
+        return Err(usage(message.to_owned()));
+    }
     let item = match &args.source {
         Source::File(file) if args.mcp && !is_settings(file) => program(file, args, dir)?,
         Source::File(file) => return from_file(file, args, &credentials, context).await,
@@ -346,6 +351,8 @@ fn import_servers(
             .map_err(|error| usage(error_chain(&error)))
             .map(|server| Server {
                 pin: args.pin,
+                shared: args.shared,
+                unconfined: args.unconfined,
                 ..server
             })
             .and_then(|server| server_card(args.name.as_ref().or(name.as_ref()), &server))
@@ -376,17 +383,16 @@ fn program(program: &Path, args: &AddArgs, dir: &Path) -> Result<Item, Failure> 
         command: Command::Program(program.display().to_string()),
         args: args.arguments.clone(),
         env: args.env.iter().cloned().collect(),
-        cwd: Some(
-            args.cwd
-                .as_ref()
-                .map_or_else(|| dir.to_owned(), |cwd| dir.join(cwd))
-                .display()
-                .to_string(),
-        ),
+        cwd: args
+            .cwd
+            .as_ref()
+            .map(|cwd| dir.join(cwd).display().to_string()),
+        shared: args.shared,
+        unconfined: args.unconfined,
         pin: args.pin,
         ..Server::default()
     };
-    server_card(args.name.as_ref(), &server).map(Item::File)
+    server_card(args.name.as_ref(), &server.anchored(dir)).map(Item::File)
 }
 
 fn remote_server(

@@ -6,6 +6,8 @@ use kgents_backup::Owner;
 use kgents_nucleus::HISTORY;
 use kgents_records::store::{self, Store};
 use kgents_types::error_chain;
+use kgents_types::resources::Program;
+use kgents_upstream::dial::programs::{Confinement, starts_container};
 
 use super::Finding;
 use crate::commands::{Context, model};
@@ -298,8 +300,8 @@ pub fn ignored_policies(dir: &Path) -> Vec<Finding> {
         .collect()
 }
 
-/// Warns of each program that is given the mesh folder or the data folder. Files that do not parse
-/// are reported by [`mesh_folder`].
+/// Warns of each program that is not confined, or is given the mesh folder or the data folder. Files
+/// that do not parse are reported by [`mesh_folder`].
 pub fn exposed_folders(context: &Context, dir: &Path) -> Vec<Finding> {
     let folders = exposure::Folders {
         mesh: dir,
@@ -307,10 +309,35 @@ pub fn exposed_folders(context: &Context, dir: &Path) -> Vec<Finding> {
         environment: &context.environment,
     };
     let cards = folder::read_cards(dir, &folder::read_mesh(dir).unwrap_or_default());
-    let warnings = folders.warnings(&cards.unwrap_or_default()).into_iter();
+    let cards = cards.unwrap_or_default();
+    let warnings = folders.warnings(&cards).into_iter();
     warnings
         .map(|message| Finding::warn("agents", message, exposure::FIX))
+        .chain(unconfined_programs(&cards, Confinement::of_kernel()))
         .collect()
+}
+
+fn unconfined_programs(cards: &[folder::Card], confinement: Confinement) -> Vec<Finding> {
+    let finding = |(_, name, program): (_, String, Program)| {
+        let (gap, fix) = match confinement {
+            _ if program.unconfined => (
+                "can read and write the mesh's own files, because it is `unconfined`",
+                "remove `unconfined`, or grant the server only to operators",
+            ),
+            Confinement::None => (
+                "can read and write the mesh's own files, because this system cannot confine it",
+                "run the mesh on Linux 6.2 or later with Landlock, or the server in a container",
+            ),
+            Confinement::Files => (
+                "can send signals to the mesh's process, which this kernel cannot prevent",
+                "run the mesh on Linux 6.12 or later",
+            ),
+            Confinement::FilesAndSignals => return None,
+        };
+        let message = format!("the program of `{name}` {gap}");
+        (!starts_container(&program)).then(|| Finding::warn("agents", message, fix))
+    };
+    exposure::programs(cards).filter_map(finding).collect()
 }
 
 /// `1 card`, `2 cards`.

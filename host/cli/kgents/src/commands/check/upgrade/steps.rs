@@ -20,7 +20,7 @@ pub(super) struct Step {
     pub affected: fn(&Facts<'_>) -> Vec<String>,
 }
 
-pub(super) const STEPS: [Step; 17] = [
+pub(super) const STEPS: [Step; 19] = [
     Step {
         title: "A user's `forbid` applies through agents",
         advice: "to stop only her direct calls, add `unless { context has via }`",
@@ -142,6 +142,16 @@ pub(super) const STEPS: [Step; 17] = [
             })
         },
     },
+    Step {
+        title: "Each user has her own process of a local MCP server",
+        advice: "set `shared: true` if the server has no state, or can run only once",
+        affected: programs,
+    },
+    Step {
+        title: "A local MCP server is confined, and starts in an empty folder",
+        advice: "move its files from the mesh folder into a subfolder, and name that in `cwd`",
+        affected: programs,
+    },
 ];
 
 /// The actions, and their group, that are checked along a chain.
@@ -169,6 +179,11 @@ fn misleading_regions(facts: &Facts<'_>) -> Vec<String> {
         .filter(|region| kgents_region::is_misleading(region))
         .map(|region| format!("the region `{region}` in mesh.yaml"))
         .collect()
+}
+
+fn programs(facts: &Facts<'_>) -> Vec<String> {
+    let programs = kgents_config::exposure::programs(&facts.config.cards);
+    programs.map(|(_, name, _)| agent(&name)).collect()
 }
 
 fn budget(budget: &Budget) -> String {

@@ -1,0 +1,256 @@
+//! Sends one caller's requests to the right process of a program.
+
+use super::choice::{Capabilities, Owner, pick};
+use super::pool::Locked;
+use super::process::{InUse, Process};
+use super::{ProgramServer, roots};
+use crate::dial::mcp_call::is_listing;
+use futures_util::stream::{self, StreamExt as _};
+use kgents_mcp::ask::{Client, Events, once};
+use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
+use kgents_mcp::modern::{ACKNOWLEDGED, LISTEN};
+use kgents_mcp::{Ask, Event, Fault, Service, fault};
+use kgents_ports::principal::Principal;
+use kgents_types::{Failure, FailureKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A program, as one caller uses it.
+#[derive(Clone)]
+pub(in crate::dial) struct UserClient {
+    server: Arc<ProgramServer>,
+    /// The SPIFFE ID of the original caller; `None` if anonymous.
+    user: Option<String>,
+    is_delegated: bool,
+    /// The timeout of the server's calls.
+    timeout: Duration,
+}
+
+impl Service for UserClient {
+    fn answer(&self, mut ask: Ask) -> Events {
+        let server = &self.server;
+        let paths = || server.pool.site(&server.name, None).paths(&server.program);
+        roots::filter(&mut ask.params, || paths().served);
+        if server.program.shared || ask.client.has_ended {
+            return server.remote.answer(ask);
+        }
+        let process = match (is_listing(&ask), ask.method.as_str()) {
+            (true, LISTEN) => return self.clone().follow(ask),
+            (true, _) => return self.list(ask),
+            (false, _) => self.process_for(&ask),
+        };
+        match process {
+            Ok(process) => self.answer_in(process, ask),
+            Err(failure) => once(Err(Fault::new(fault::INTERNAL, "").because(failure))),
+        }
+    }
+}
+
+impl UserClient {
+    pub fn new(server: Arc<ProgramServer>, caller: Option<&Principal>, timeout: Duration) -> Self {
+        let chain = caller.and_then(Principal::chain);
+        let user = chain.map(|chain| &chain.origin).or(caller);
+        let user = user.filter(|user| user.is_identified());
+        Self {
+            server,
+            user: user.map(|user| user.svid().to_owned()),
+            is_delegated: chain.is_some(),
+            timeout,
+        }
+    }
+
+    fn owner(&self, client: &Client) -> Owner {
+        match &self.user {
+            Some(user) => Owner::User(user.clone()),
+            None if client.is_legacy => Owner::Session(client.session.clone()),
+            None => Owner::Request,
+        }
+    }
+
+    /// The key under which the pool remembers the process of a client that has a session.
+    fn session_key(&self, client: &Client) -> Option<(String, String)> {
+        let key = || (self.server.name.clone(), client.session.clone());
+        client.is_legacy.then(key)
+    }
+
+    /// The caller's running process for this request.
+    fn find(&self, pool: &Locked<'_>, ask: &Ask) -> Option<Arc<Process>> {
+        let owner = self.owner(&ask.client);
+        let hers = || {
+            pool.of_server(self.server.id)
+                .filter(|one| one.owner == owner)
+        };
+        let state = ask.params.text("requestState");
+        let waiting =
+            state.and_then(|state| hers().find(|one| one.suspended.lock().contains(&state)));
+        if waiting.is_some() || owner == Owner::Request {
+            return waiting.cloned();
+        }
+        let key = self.session_key(&ask.client);
+        let used = key.and_then(|key| self.server.pool.sessions.get(&key));
+        let wanted = (!self.is_delegated).then(|| capabilities(&ask.client));
+        let fitting = || {
+            let described = hers().map(|one| (one, &one.told, one.usage.lock().last));
+            pick(described, wanted.as_ref())
+        };
+        let found = hers().find(|one| Some(one.id) == used).or_else(fitting);
+        found.cloned()
+    }
+
+    /// Finds or adds the process for a call. Fails once if the client's session has lost its own.
+    fn process_for(&self, ask: &Ask) -> Result<InUse, Failure> {
+        let sessions = &self.server.pool.sessions;
+        let mut pool = self.server.pool.lock();
+        let found = self.find(&pool, ask);
+        let key = self.session_key(&ask.client);
+        let used = key.as_ref().and_then(|key| sessions.get(key));
+        let is_lost = used.is_some() && used != found.as_ref().map(|process| process.id);
+        // The client would not see the error of a subscription.
+        let key = key.filter(|_| !(is_lost && ask.method == LISTEN));
+        if let Some(key) = key.as_ref().filter(|_| is_lost) {
+            sessions.remove(key);
+            return Err(self.state_lost(ask));
+        }
+        let process = match found {
+            Some(process) => InUse::new(&process),
+            None => {
+                let process = self.server.process(self.owner(&ask.client), &ask.client);
+                pool.add(process, self.timeout)?
+            }
+        };
+        if let Some(key) = key.filter(|_| used.is_none()) {
+            sessions.insert(key, process.0.id);
+        }
+        Ok(process)
+    }
+
+    fn state_lost(&self, ask: &Ask) -> Failure {
+        let message = format!(
+            "the call has not run, because your process of `{}` has stopped since your last call \
+             and its state is lost",
+            self.server.name
+        );
+        let fact = match ask.method.as_str() {
+            "tools/call" => REFUSED_TOOL,
+            _ => REFUSED_ITEM,
+        };
+        Failure::new(FailureKind::Refused, message)
+            .hint("repeat the call to start a new process, after any steps that the call builds on")
+            .fact(fact, "")
+            .undelivered()
+    }
+
+    fn answer_in(&self, process: InUse, ask: Ask) -> Events {
+        let pool = Arc::clone(&self.server.pool);
+        let key = self.session_key(&ask.client).filter(|_| !is_listing(&ask));
+        let key = key.filter(|_| ask.method != LISTEN);
+        let events = process.0.remote.answer(ask).inspect(move |event| {
+            // The whole guard must move into the stream.
+            let InUse(process) = &process;
+            if let Event::End(Ok(result)) = event
+                && let Some(state) = result.text("requestState")
+            {
+                process.note_suspended(state);
+            }
+            // This error already tells the client that the process is gone.
+            if let (Event::End(Err(fault)), Some(key)) = (event, &key)
+                && fault.is_unreachable()
+                && !process.transport.is_running()
+            {
+                pool.sessions.remove(key);
+            }
+        });
+        events.boxed()
+    }
+
+    /// Answers from the caller's process if that runs, and else from one that is no user's.
+    fn list(&self, ask: Ask) -> Events {
+        let server = &self.server;
+        let mut pool = server.pool.lock();
+        if let Some(own) = self.find(&pool, &ask) {
+            drop(pool);
+            return own.remote.answer(ask);
+        }
+        let wanted = capabilities(&ask.client);
+        if wanted == capabilities(&server.told) || ask.method == "ping" {
+            drop(pool);
+            return server.remote.answer(ask);
+        }
+        let is_fitting = |one: &&Arc<Process>| one.owner == Owner::Lists && one.told == wanted;
+        let running = pool.of_server(server.id).find(is_fitting).map(InUse::new);
+        let added = || pool.add(server.process(Owner::Lists, &ask.client), self.timeout);
+        let process = running.map_or_else(added, Ok);
+        drop(pool);
+        match process {
+            Ok(process) => self.answer_in(process, ask),
+            Err(full) => {
+                tracing::debug!(server = server.name, %full, "listing for the mesh's capabilities");
+                server.remote.answer(ask)
+            }
+        }
+    }
+
+    /// Streams the messages of the caller's process while that runs, and else the changes of the
+    /// server's lists. So an open stream neither starts nor keeps a process.
+    fn follow(self, ask: Ask) -> Events {
+        let mut is_acknowledged = false;
+        let parts = stream::unfold((self, ask), |(client, mut ask)| async move {
+            let part = client.listen_while_unchanged(ask.clone());
+            ask.params.remove("requestState");
+            ask.params.remove("inputResponses");
+            Some((part, (client, ask)))
+        });
+        let events = parts.flatten().filter(move |event| {
+            let is_new = match event {
+                Event::Notification { method, .. } if method == ACKNOWLEDGED => {
+                    !std::mem::replace(&mut is_acknowledged, true)
+                }
+                Event::Opened => !is_acknowledged,
+                _ => true,
+            };
+            std::future::ready(is_new)
+        });
+        until_end(events.boxed())
+    }
+
+    /// Ends without a final event when the caller's process starts or stops.
+    fn listen_while_unchanged(&self, ask: Ask) -> Events {
+        let mut changes = self.server.pool.changes.subscribe();
+        let own = self.find(&self.server.pool.lock(), &ask);
+        let remote = own.as_ref().map_or(&self.server.remote, |own| &own.remote);
+        let events = remote.answer(ask.clone());
+        // It has no final event if the process ends, since the pool then changes.
+        let is_own = own.is_some();
+        let events = events.filter(move |event| {
+            let is_exit = matches!(event, Event::End(Err(fault)) if fault.is_unreachable());
+            std::future::ready(!(is_own && is_exit))
+        });
+        let followed = own.map(|own| own.id);
+        let client = self.clone();
+        let changed = async move {
+            while changes.changed().await.is_ok() {
+                let own = client.find(&client.server.pool.lock(), &ask);
+                if own.map(|own| own.id) != followed {
+                    return;
+                }
+            }
+        };
+        events.chain(stream::pending()).take_until(changed).boxed()
+    }
+}
+
+/// Ends a stream after its final event.
+fn until_end(events: Events) -> Events {
+    let next = |events: Option<Events>| async move {
+        let mut events = events?;
+        let event = events.next().await?;
+        let rest = (!matches!(event, Event::End(_))).then_some(events);
+        Some((event, rest))
+    };
+    stream::unfold(Some(events), next).boxed()
+}
+
+pub(super) fn capabilities(client: &Client) -> Capabilities {
+    let declared = serde_json::to_value(&client.capabilities).and_then(serde_json::from_value);
+    Capabilities::new(declared.unwrap_or_default())
+}
