@@ -10,7 +10,7 @@ const PATH: &str = "/.well-known/ai-catalog.json";
 const AGENT: &str = "application/a2a-agent-card+json";
 const SERVER: &str = "application/mcp-server-card+json";
 const POLICIES: &str = r#"
-@id("all") permit (principal, action == Action::"use", resource);
+@id("all") permit (principal, action in Action::"use", resource);
 @id("hidden") forbid (principal == User::"ada", action, resource == Agent::"vault");
 "#;
 
@@ -156,7 +156,7 @@ fn a_catalog_starts_no_program_replaces_no_agent_and_gets_no_credential_sent_els
         let answer = mesh.client().say(&format!("/agents/{name}"), name);
         assert_eq!(answer.status, 200);
     }
-    assert_eq!(parrot.last_seen().text(), "parrot");
+    assert_has(parrot.last_seen().text(), r#""text":"parrot""#);
     let elsewhere = format!("{:?} {:?}", agent.seen(), server.received());
     assert!(!elsewhere.contains("for-the-catalog"), "{elsewhere}");
     let at_home = format!("{:?}", host.received());
