@@ -106,6 +106,24 @@ fn a_standby_that_lacks_a_file_says_why_and_is_ready_once_it_has_it() {
     assert!(is_ready(&leader));
 }
 
+#[test]
+fn a_standby_whose_settings_name_an_unusable_decider_is_not_ready() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let leader = started(&server, &server.url(), "");
+    let standby = started(&server, &server.url(), "deciders: { health: own.wasm }\n");
+    let missing = until_unready(&standby);
+    assert_has(&missing, "`deciders.health`");
+
+    standby.write("own.wasm", "no component");
+    let invalid = until("the file to be tried", || {
+        Some(until_unready(&standby)).filter(|reason| *reason != missing)
+    });
+    assert_has(&invalid, "`deciders.health`");
+    assert!(is_ready(&leader));
+}
+
 mod replicas {
     use super::*;
 

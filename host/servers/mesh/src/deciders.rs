@@ -8,6 +8,7 @@ mod remote;
 mod remote_decider;
 mod status;
 mod stored;
+mod trial;
 
 pub use candidate::CANDIDATE_PREFIX;
 pub(crate) use candidate::candidate_policy;
@@ -18,6 +19,7 @@ pub(crate) use loader::{Folders, Loader};
 pub use remote::HttpRemote;
 pub use remote_decider::RemoteDecider;
 pub(crate) use status::DeciderStatus;
+pub(crate) use trial::Trial;
 
 use anyhow::Context as _;
 use kgents_config::PolicyFile;

@@ -87,7 +87,7 @@ impl Replica {
         }
     }
 
-    fn check_folder_settings(&self, dir: &Path) -> Result<(), String> {
+    fn check_folder_settings(&mut self, dir: &Path) -> Result<(), String> {
         let mesh = folder::read_mesh(dir).map_err(|errors| name_mistakes(&errors))?;
         let mut errors = folder::read_cards(dir, &mesh).err().unwrap_or_default();
         // An invalid card in agents/ holds back only that subfolder.
@@ -100,7 +100,12 @@ impl Replica {
             ..self.own.clone()
         };
         self.check_settings(&config)
-            .map_err(|error| describe(&error))
+            .map_err(|error| describe(&error))?;
+        // A replica that starts alone loads its deciders as a single mesh does.
+        if self.alone_at.is_some() {
+            return Ok(());
+        }
+        self.decider_trial.run(dir, &config.mesh, &self.state)
     }
 
     /// The settings and cards that this replica would lead with, or leads with.

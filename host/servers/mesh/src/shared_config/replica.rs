@@ -64,6 +64,7 @@ pub(crate) struct Replica {
     pub(super) own: Config,
     /// See [`Self::rejection`].
     pub(super) rejection: Option<String>,
+    pub(super) decider_trial: deciders::Trial,
     pub(super) to_lead: Option<ConfigToLead>,
     pub(super) stored: Stored,
     /// The last readable state of the mesh folder.
@@ -116,6 +117,7 @@ impl Replica {
             config: config.clone(),
             own: config.clone(),
             rejection: None,
+            decider_trial: deciders::Trial::default(),
             to_lead: None,
             alone_at: is_alone.then_some(stored.head.epoch),
             stored,
