@@ -537,7 +537,7 @@ spec:
                   type: string
                 type: array
               skills:
-                description: The agent's skills, at most 256.
+                description: The agent's skills, at most 4,096.
                 items:
                   description: A skill of the agent.
                   properties:

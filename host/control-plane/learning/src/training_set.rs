@@ -10,7 +10,7 @@ use super::author_weights::{AUTHOR_LINES_MAX, Author, AuthoredLine, weighted};
 use super::conflicting_examples::{AgentLines, RouteLines, find_conflicts};
 use super::feedback::FeedbackEntry;
 use super::operator_examples::{ExampleFile, Unknown};
-use kgents_classifier_training::{LINES_MAX, Line, Route, TrainingSet};
+use kgents_classifier_training::{LINES_MAX, Line, ROUTES_MAX, Route, TrainingSet};
 use kgents_codecs::card::Skill;
 use kgents_directory::{Agent, Directory, Origin};
 use kgents_engine::{Error, Router};
@@ -23,6 +23,9 @@ use std::sync::Arc;
 pub const EXAMPLES_ENOUGH: usize = 8;
 /// Minimum number of examples for the classifier to choose a route.
 pub const EXAMPLES_TAUGHT: usize = 2;
+/// The routes of one agent if the mesh has too many skills for the classifier. The search finds the
+/// agent's other skills, so a few large servers do not leave the whole mesh without a classifier.
+const CROWDED_ROUTES_MAX: usize = 256;
 
 /// A training set with the warnings from building it.
 #[derive(Debug, Default)]
@@ -65,6 +68,24 @@ pub fn build_from_data_set(
     assemble_training_set(router, directory, files, given, rejections, Some(lines_max))
 }
 
+/// Counts the skills that are routes of the classifier.
+pub(crate) fn count_routes(directory: &Directory) -> usize {
+    let limit = routes_per_agent(directory);
+    skill_counts(directory).map(|count| count.min(limit)).sum()
+}
+
+fn routes_per_agent(directory: &Directory) -> usize {
+    if skill_counts(directory).sum::<usize>() <= ROUTES_MAX {
+        ROUTES_MAX
+    } else {
+        CROWDED_ROUTES_MAX
+    }
+}
+
+fn skill_counts(directory: &Directory) -> impl Iterator<Item = usize> {
+    directory.agents().map(|agent| agent.card.skills.len())
+}
+
 /// Returns the number of examples per route that keeps the total within the model's limit.
 fn lines_per_route(routes: usize, examples: usize) -> usize {
     // A route may have its description as one more line.
@@ -96,6 +117,10 @@ fn assemble_training_set(
     given.sort_by_key(|given| (given.when_ms, given.id.as_str()));
     for given in given {
         builder.feedback(given);
+    }
+    let limit = routes_per_agent(directory);
+    for entry in &mut builder.entries {
+        entry.routes.truncate(limit);
     }
     result.training_set = builder.training_set(router, rejections, set_lines_max)?;
     Ok(result)

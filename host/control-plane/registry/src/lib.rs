@@ -40,7 +40,7 @@ pub use names::Reservation;
 use crate::trust::Trust;
 use arc_swap::ArcSwap;
 use embed::LOCAL_BATCH;
-use kgents_codecs::card::Card;
+use kgents_codecs::card::{Card, PortableCard};
 use kgents_directory::{Agent, BUILTIN_AGENTS, Directory, Origin, all_texts};
 use kgents_records::store;
 use kgents_records::store::Store;
@@ -55,6 +55,9 @@ use std::time::Duration;
 #[derive(Serialize, Deserialize)]
 struct StoredCard {
     card: Payload,
+    /// See [`PortableCard::whole`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    whole_card: Option<Payload>,
     source: String,
     revision: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -303,8 +306,10 @@ impl Registry {
         for entry in entries {
             self.claim_name(&entry).inspect_err(|failure| { tracing::debug!(agent = entry.name, kind = ?failure.kind, "refusing a card that cannot claim its name"); })?;
             created.push(old.agent(&entry.name).is_none());
+            let portable = PortableCard::of(entry.card.raw().clone(), entry.card.skills.len());
             let stored = StoredCard {
-                card: entry.card.raw().clone(),
+                card: portable.card,
+                whole_card: portable.whole,
                 source: entry.source.clone(),
                 revision,
                 endpoint: entry.card.endpoint.clone(),
@@ -461,7 +466,11 @@ enum StoredCardError {
 
 fn read(bytes: &[u8]) -> Result<(Card, String, u64, Registrant), StoredCardError> {
     let stored: StoredCard = serde_json::from_slice(bytes)?;
-    let mut card = Card::parse_stored(stored.card).map_err(StoredCardError::Card)?;
+    let portable = PortableCard {
+        card: stored.card,
+        whole: stored.whole_card,
+    };
+    let mut card = portable.parse().map_err(StoredCardError::Card)?;
     card.endpoint = stored.endpoint;
     Ok((card, stored.source, stored.revision, stored.registrant))
 }

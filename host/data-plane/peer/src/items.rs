@@ -5,8 +5,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kgents_card_signing::{Algorithm, Form, Verified};
 use kgents_classifier::Tables;
-use kgents_codecs::card::CallSettings;
-use kgents_codecs::{Card, Interface};
+use kgents_codecs::Interface;
+use kgents_codecs::card::{CallSettings, InputModes, PortableCard};
 use kgents_directory::{Agent, Example, Origin, Quantized, SignatureStatus};
 use kgents_engine::reflexes::Precompiled;
 use kgents_types::{Failure, Payload};
@@ -106,6 +106,12 @@ pub struct Settings {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AgentItem {
     card: Payload,
+    /// See [`PortableCard::whole`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    whole_card: Option<Payload>,
+    /// The rewritten card of an AgentCard resource does not show these.
+    #[serde(default, skip_serializing_if = "InputModes::is_unrestricted")]
+    input_modes: InputModes,
     interfaces: Vec<Interface>,
     labels: BTreeMap<String, String>,
     /// `None` for a built-in agent.
@@ -162,8 +168,11 @@ impl AgentItem {
             )),
             _ => None,
         };
+        let portable = PortableCard::of(agent.card.rewrite(NOWHERE), agent.card.skills.len());
         Self {
-            card: agent.card.rewrite(NOWHERE),
+            card: portable.card,
+            whole_card: portable.whole,
+            input_modes: agent.card.input_modes.clone(),
             interfaces: agent.card.interfaces.iter().map(nowhere).collect(),
             labels: agent.card.labels.clone(),
             source,
@@ -221,7 +230,12 @@ impl AgentItem {
     /// # Errors
     /// When this version cannot read its card.
     pub fn agent(&self, name: &str, revision: u64, cluster: &Arc<str>) -> Result<Agent, Failure> {
-        let mut card = Card::parse_stored(self.card.clone())?;
+        let portable = PortableCard {
+            card: self.card.clone(),
+            whole: self.whole_card.clone(),
+        };
+        let mut card = portable.parse()?;
+        card.input_modes.clone_from(&self.input_modes);
         card.interfaces.clone_from(&self.interfaces);
         card.labels.clone_from(&self.labels);
         card.call_settings.clone_from(&self.call_settings);
@@ -300,6 +314,32 @@ pub struct ReflexItem {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kgents_codecs::Card;
+
+    #[test]
+    fn another_process_gets_all_skills_and_the_input_modes_of_a_resource() {
+        let skill = |id: usize| serde_json::json!({ "id": id.to_string(), "description": "d" });
+        for labels in [
+            serde_json::json!({}),
+            serde_json::json!({ "kgents.io/input-modes": "image/*" }),
+        ] {
+            let skills: Vec<_> = (0..300).map(skill).collect();
+            let resource = serde_json::json!({
+                "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": { "name": "tax" },
+                "spec": { "description": "d", "interfaces": [{ "url": NOWHERE }], "skills": skills, "labels": labels },
+            });
+            let card = Card::parse(Payload::of(&resource)).unwrap();
+            let origin = (Origin::Own, SignatureStatus::Own);
+            let agent = Agent::new("tax".into(), card, origin, 0, &"local".into());
+            let sent =
+                serde_json::to_vec(&AgentItem::of(&agent, std::iter::empty(), None)).unwrap();
+            let item: AgentItem = serde_json::from_slice(&sent).unwrap();
+            assert_eq!(Card::parse(item.card.clone()).unwrap().skills.len(), 256);
+            let received = item.agent("tax", 0, &"local".into()).unwrap().card;
+            assert_eq!(received.skills, agent.card.skills);
+            assert_eq!(received.input_modes, agent.card.input_modes);
+        }
+    }
 
     #[test]
     fn a_sidecar_gets_the_vector_of_a_callers_example_but_not_its_words() {

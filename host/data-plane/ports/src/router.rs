@@ -22,6 +22,9 @@ pub struct RouteRequest<'a> {
     pub event: &'a str,
     /// An agent to leave out. Such a decision is not cached.
     pub without: Option<&'a str>,
+    /// The [media types](kgents_codecs::card::media_type::of_files) of the message's files. Only an agent
+    /// that accepts them all is chosen.
+    pub files: &'a [String],
 }
 
 /// A reflex's route override. Policy still decides whether the caller may use the agent.
@@ -74,6 +77,7 @@ pub trait Router: Send + Sync {
     /// Routes a request by its text, among the agents that `principal` may call.
     ///
     /// # Errors
+    /// `ContentType` when the agent for the text does not accept a file, and no other one fits;
     /// `Unavailable` when a decider fails.
     fn route<'a>(
         self: Arc<Self>,

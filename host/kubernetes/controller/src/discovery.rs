@@ -321,14 +321,18 @@ fn spec(card: &Card, service_url: &str) -> Result<Value, Error> {
     };
     let mut url = parse(service_url)?;
     url.set_path(parse(&interface.url)?.path());
-    Ok(json!({
+    let mut spec = json!({
         "name": card.name,
         "description": card.description,
         "version": card.version,
         "streaming": card.streaming,
         "skills": card.skills,
         "interfaces": [{ "url": url.as_str(), "binding": interface.binding, "version": interface.version }],
-    }))
+    });
+    if let Some(((name, modes), spec)) = card.input_modes.label().zip(spec.as_object_mut()) {
+        spec.insert("labels".to_owned(), json!({ name: modes }));
+    }
+    Ok(spec)
 }
 
 #[cfg(test)]

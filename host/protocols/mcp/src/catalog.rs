@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use futures_util::stream::StreamExt;
-use kgents_codecs::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX};
+use kgents_codecs::card::{CARD_BYTES_MAX, DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX};
 use kgents_types::Payload;
 use kgents_types::error_chain;
 use serde::{Deserialize, Serialize};
@@ -18,9 +18,14 @@ use crate::item;
 use crate::object::{Object, Raw};
 use crate::version;
 
-/// Limits on one list's items and pages, in case pagination never ends.
-const ITEMS_MAX: usize = 4096;
-const PAGES_MAX: usize = 256;
+/// The limit on one list's items. A card has room for as many tools.
+const ITEMS_MAX: usize = SKILLS_MAX;
+/// The limit on one list's pages without a new item, in case pagination never ends.
+const EMPTY_PAGES_MAX: usize = 256;
+/// The part of a card that its tools may fill. The rest is for its description, labels and settings.
+const SKILLS_BYTES_MAX: usize = CARD_BYTES_MAX - 128 * 1024;
+/// The shortest that descriptions get in a card that is too large: about one sentence.
+const DESCRIPTION_CHARS_MIN: usize = 64;
 /// The maximum number of rejected items to report.
 const LEFT_OUT_MAX: usize = 16;
 /// The size limit of one list, which stays in memory while its server is registered.
@@ -44,7 +49,7 @@ pub struct Offer {
     pub resources: Vec<Object>,
     /// Its resource templates.
     pub resource_templates: Vec<Object>,
-    /// The first few rejected items, each with the reason.
+    /// The first few rejected items, each with the reason, and the limits that a list exceeds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
 }
@@ -58,6 +63,13 @@ impl Offer {
         };
         if offer.about.object("capabilities").has("tools") {
             offer.tools = list_all(service, "tools/list", "tools", &mut offer.left_out).await?;
+            let unrouted = offer.tools.len().saturating_sub(offer.skills().len());
+            if unrouted > 0 {
+                offer.left_out.push(format!(
+                    "tools: {unrouted} can be called but not routed to, because their names are \
+                     too long for the server's card"
+                ));
+            }
         }
         Ok(offer)
     }
@@ -120,9 +132,28 @@ impl Offer {
         Some(tool.object("inputSchema"))
     }
 
-    /// Converts the tools to agent card skills.
+    /// Converts the tools to agent card skills. If they do not fit in a card, it shortens the longest
+    /// descriptions first, and leaves tools out only after that.
     #[must_use]
     pub fn skills(&self) -> Vec<serde_json::Value> {
+        let mut description_chars = DESCRIPTION_CHARS_MAX;
+        loop {
+            let mut skills = self.clipped_skills(description_chars);
+            let mut bytes = 0;
+            let fits = |skill: &&serde_json::Value| {
+                bytes += Payload::of(skill).as_bytes().len() + ",".len();
+                bytes <= SKILLS_BYTES_MAX
+            };
+            let fitting = skills.iter().take_while(fits).count();
+            if fitting == skills.len() || description_chars <= DESCRIPTION_CHARS_MIN {
+                skills.truncate(fitting);
+                return skills;
+            }
+            description_chars /= 2;
+        }
+    }
+
+    fn clipped_skills(&self, description_chars: usize) -> Vec<serde_json::Value> {
         let skill = |tool: &Object| {
             let id = tool.text("name")?;
             let title = tool
@@ -134,7 +165,7 @@ impl Offer {
             Some(json!({
                 "id": line(&id, NAME_CHARS_MAX),
                 "name": line(&name, NAME_CHARS_MAX),
-                "description": clip(description.as_ref().unwrap_or(&name), DESCRIPTION_CHARS_MAX),
+                "description": clip(description.as_ref().unwrap_or(&name), description_chars),
                 "tags": ["mcp"],
             }))
         };
@@ -144,7 +175,6 @@ impl Offer {
             .iter()
             .filter_map(skill)
             .filter(|skill| ids.insert(skill.get("id").cloned()))
-            .take(SKILLS_MAX)
             .collect()
     }
 
@@ -209,19 +239,20 @@ async fn ask(service: &dyn Service, method: &str, params: Object) -> Result<Obje
     ))
 }
 
-/// Fetches all pages of a list. Items that [`item::read`] rejects are added to `left_out`.
+/// Fetches all pages of a list. Rejected items and exceeded limits are added to `left_out`.
 async fn list_all(
     service: &dyn Service,
     method: &str,
     name: &str,
     left_out: &mut Vec<String>,
 ) -> Result<Vec<Object>, Fault> {
-    let mut items = Vec::new();
-    let mut seen = HashSet::new();
-    let mut index = 0_usize;
-    let mut bytes = 0_usize;
-    let mut params = Object::default();
-    for _ in 0..PAGES_MAX {
+    let mut list = PagedList::named(name);
+    let mut cursor: Option<String> = None;
+    loop {
+        let mut params = Object::default();
+        if let Some(cursor) = &cursor {
+            params.set("cursor", cursor);
+        }
         let page = match ask(service, method, params).await {
             // Some servers declare a capability but do not implement it.
             Err(fault) if fault.code == fault::METHOD_NOT_FOUND => {
@@ -231,32 +262,107 @@ async fn list_all(
                 );
                 break;
             }
+            // An empty cursor is valid, but some servers end a list with one.
+            Err(fault) if cursor.as_deref() == Some("") => {
+                debug!(method, fault.code, "MCP server refuses its empty cursor");
+                break;
+            }
             page => page?,
         };
-        bytes = bytes.saturating_add(page.get(name).map_or(0, |items| items.get().len()));
-        if bytes > LIST_BYTES_MAX {
+        cursor = list.add(&page)?;
+        if cursor.is_none() {
+            break;
+        }
+    }
+    Ok(list.finish(left_out))
+}
+
+/// The pages of one list that have been read.
+#[derive(Default)]
+struct PagedList<'a> {
+    name: &'a str,
+    items: Vec<Object>,
+    keys: HashSet<String>,
+    cursors: HashSet<String>,
+    /// The first few rejected items, each with the reason.
+    reasons: Vec<String>,
+    rejected: usize,
+    bytes: usize,
+    empty_pages: usize,
+    /// Why the rest of the list was not read.
+    cut: Option<String>,
+}
+
+impl<'a> PagedList<'a> {
+    fn named(name: &'a str) -> Self {
+        Self {
+            name,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a page, and returns the cursor of the next one to read.
+    fn add(&mut self, page: &Object) -> Result<Option<String>, Fault> {
+        let name = self.name;
+        let next = page.text("nextCursor");
+        self.bytes += page.get(name).map_or(0, |items| items.get().len());
+        self.bytes += next.as_ref().map_or(0, String::len);
+        if self.bytes > LIST_BYTES_MAX {
             let message = format!("the server's list of {name} is too large");
             return Err(Fault::new(fault::INTERNAL, message));
         }
+        let items_before = self.items.len();
+        let rejected_before = self.rejected;
         for item in page.read::<Vec<Raw>>(name).unwrap_or_default() {
-            match item::read(&item, name, &mut seen) {
-                Ok(item) => items.push(item),
-                Err(error) if left_out.len() < LEFT_OUT_MAX => {
-                    left_out.push(format!("{name}[{index}]: {}", error_chain(&error)));
-                }
-                Err(_) => {}
-            }
-            index += 1;
+            self.add_item(&item);
         }
-        let next = page.text("nextCursor").filter(|next| !next.is_empty());
-        let Some(next) = next.filter(|_| items.len() < ITEMS_MAX) else {
-            break;
+        let is_empty = self.items.len() == items_before;
+        self.empty_pages += usize::from(is_empty);
+        let is_repeated = next.clone().is_some_and(|next| !self.cursors.insert(next));
+        if is_repeated && is_empty {
+            // The server has sent an earlier page again.
+            self.rejected = rejected_before;
+            self.reasons.truncate(rejected_before);
+        }
+        let may_continue = next.as_ref().is_some_and(|next| !next.is_empty());
+        self.cut = if self.items.len() > ITEMS_MAX {
+            Some(format!("only the first {ITEMS_MAX} are read"))
+        } else if may_continue && is_repeated {
+            Some("the server repeats a cursor, so later pages cannot be read".to_owned())
+        } else if may_continue && self.empty_pages >= EMPTY_PAGES_MAX {
+            Some(format!(
+                "later pages are not read, because {EMPTY_PAGES_MAX} had no new item"
+            ))
+        } else {
+            None
         };
-        params = Object::default();
-        params.set("cursor", &next);
+        Ok(next.filter(|_| self.cut.is_none() && !is_repeated))
     }
-    items.truncate(ITEMS_MAX);
-    Ok(items)
+
+    fn add_item(&mut self, item: &Raw) {
+        let name = self.name;
+        let index = self.items.len() + self.rejected;
+        match item::read(item, name, &mut self.keys) {
+            Ok(item) => self.items.push(item),
+            Err(error) => {
+                self.rejected += 1;
+                if self.rejected <= LEFT_OUT_MAX {
+                    let reason = format!("{name}[{index}]: {}", error_chain(&error));
+                    self.reasons.push(reason);
+                }
+            }
+        }
+    }
+
+    fn finish(mut self, left_out: &mut Vec<String>) -> Vec<Object> {
+        let name = self.name;
+        let unnamed = self.rejected - self.reasons.len();
+        left_out.append(&mut self.reasons);
+        left_out.extend((unnamed > 0).then(|| format!("{name}: {unnamed} more are invalid")));
+        left_out.extend(self.cut.map(|why| format!("{name}: {why}")));
+        self.items.truncate(ITEMS_MAX);
+        self.items
+    }
 }
 
 fn clip(text: &str, chars: usize) -> String {
@@ -301,6 +407,79 @@ mod tests {
                 other => Err(Fault::method(other)),
             })
         }
+    }
+
+    /// Answers `tools/list` with the page for a cursor.
+    struct Paged<F>(F);
+
+    impl<F: Fn(Option<&str>) -> serde_json::Value + Send + Sync + 'static> Service for Paged<F> {
+        fn answer(&self, ask: Ask) -> Events {
+            once(Ok(Object::of(&match ask.method.as_str() {
+                "server/discover" => json!({ "capabilities": { "tools": {} } }),
+                _ => (self.0)(ask.params.text("cursor").as_deref()),
+            })))
+        }
+    }
+
+    fn tools(numbers: std::ops::Range<usize>, description: &str) -> Vec<serde_json::Value> {
+        let tool = |number| json!({ "name": format!("t{number}"), "description": description, "inputSchema": {} });
+        numbers.map(tool).collect()
+    }
+
+    /// Returns the number of skills on the server's card, and what is left out.
+    async fn check(server: impl Service) -> (usize, String) {
+        let offer = Offer::read(&server).await.unwrap();
+        let card = kgents_codecs::Card::parse(offer.card("http://a.example/")).unwrap();
+        (card.skills.len(), offer.left_out.join("; "))
+    }
+
+    #[tokio::test]
+    async fn every_tool_becomes_a_skill_or_the_limit_is_named() {
+        for (count, per_page, bytes, left_out) in [
+            (300, 1, 10, ""),
+            (1_000, 100, 3_000, ""),
+            (4_096, 4_096, 10, ""),
+            (5_000, 1_024, 10, "tools: only the first 4096 are read"),
+        ] {
+            let server = Paged(move |cursor: Option<&str>| {
+                let first = cursor.map_or(0, |cursor| cursor.parse().unwrap());
+                let end = count.min(first + per_page);
+                let next = (end < count).then(|| end.to_string());
+                json!({ "tools": tools(first..end, &"a".repeat(bytes)), "nextCursor": next })
+            });
+            let expected = (count.min(ITEMS_MAX), left_out.to_owned());
+            assert_eq!(check(server).await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn tools_that_do_not_fit_in_the_card_are_counted() {
+        let tool = |number| json!({ "name": format!("{number:a>128}"), "inputSchema": {} });
+        let tools: Vec<_> = (0..4_000).map(tool).collect();
+        let (skills, left_out) =
+            check(Paged(move |_: Option<&str>| json!({ "tools": tools }))).await;
+        let expected = format!("tools: {} can be called but not routed to", 4_000 - skills);
+        assert!(left_out.starts_with(&expected), "{left_out}");
+    }
+
+    #[tokio::test]
+    async fn an_empty_cursor_is_followed_and_an_endless_list_is_named() {
+        let empty_cursor = Paged(|cursor: Option<&str>| match cursor {
+            None => json!({ "tools": tools(0..2, "a"), "nextCursor": "" }),
+            Some(_) => json!({ "tools": tools(2..3, "a") }),
+        });
+        assert_eq!(check(empty_cursor).await, (3, String::new()));
+        let same_page = |next: &'static str| {
+            Paged(move |_: Option<&str>| json!({ "tools": tools(0..2, "a"), "nextCursor": next }))
+        };
+        assert_eq!(check(same_page("")).await, (2, String::new()));
+        let repeats = "tools: the server repeats a cursor, so later pages cannot be read";
+        assert_eq!(check(same_page("2")).await, (2, repeats.to_owned()));
+        let endless = Paged(
+            |cursor: Option<&str>| json!({ "tools": [], "nextCursor": format!("{}a", cursor.unwrap_or_default()) }),
+        );
+        let ends = "tools: later pages are not read, because 256 had no new item";
+        assert_eq!(check(endless).await, (0, ends.to_owned()));
     }
 
     #[tokio::test]

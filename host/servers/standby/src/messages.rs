@@ -205,6 +205,8 @@ pub struct Question {
     pub rule: Option<(String, String)>,
     pub event: String,
     pub without: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<String>,
 }
 
 /// A `Route`.

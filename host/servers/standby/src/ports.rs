@@ -176,6 +176,7 @@ impl Router for Attempt {
                 .map(|rule| (rule.name.to_owned(), rule.agent.to_owned())),
             event: request.event.to_owned(),
             without: request.without.map(str::to_owned),
+            files: request.files.to_vec(),
         });
         Box::pin(async move {
             let routed: Option<Routed> = self.shared.link.ask(&question).await?;

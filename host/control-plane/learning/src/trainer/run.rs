@@ -1,10 +1,11 @@
 //! The trainer's thread: waits for a burst of changes to end, and runs and supervises one training.
 
 use super::Shared;
-use super::training::{Training, count_routes};
+use super::training::Training;
 use crate::priority::Priority;
 use crate::schedule::Burst;
 use crate::status::State;
+use crate::training_set::count_routes;
 use kgents_classifier_training::Table;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

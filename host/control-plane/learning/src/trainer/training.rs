@@ -11,7 +11,7 @@ use crate::sentences::Stored;
 use crate::sources::{Digest, Sources};
 use crate::status::State;
 use crate::stored_model::Header;
-use crate::training_set::{BuiltTrainingSet, build_training_set};
+use crate::training_set::{BuiltTrainingSet, build_training_set, count_routes};
 use incremental::Updated;
 use kgents_classifier_training::{
     Classifier, Error, Model, ROUTES_MAX, Sentences, Table, TrainingSet,
@@ -24,14 +24,6 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
-
-/// Counts the skills of all agents.
-pub(super) fn count_routes(directory: &Directory) -> usize {
-    directory
-        .agents()
-        .map(|agent| agent.card.skills.len())
-        .sum()
-}
 
 /// Includes the release and the router's replacement, since another may train differently.
 fn digest(training_set: &TrainingSet, router: Option<Digest>) -> Digest {

@@ -157,7 +157,7 @@ impl Routing {
 
     /// Returns for each agent whether it may be a candidate. It must be permitted and not failing, and
     /// neither it nor its successor may be excluded for this text. An agent with a usable successor
-    /// may be failing, since only its card is needed.
+    /// may be failing, since only its card is needed. The one that answers must accept the files.
     pub(super) fn eligible(
         &self,
         state: &RoutingState,
@@ -177,6 +177,24 @@ impl Routing {
 
     /// Checks eligibility against an explicit list of excluded agents, in any cluster.
     pub(super) fn eligible_excluding(
+        &self,
+        input: &RoutingInput,
+        refuted: &[Box<str>],
+        agents: &[&Arc<Agent>],
+    ) -> Result<Vec<bool>, Failure> {
+        let mut eligible = self.eligible_for_text(input, refuted, agents)?;
+        if input.files.is_empty() {
+            return Ok(eligible);
+        }
+        for (is_eligible, agent) in eligible.iter_mut().zip(agents) {
+            let responder = self.usable_successor(input, agent)?.unwrap_or(agent);
+            *is_eligible &= responder.card.unaccepted(&input.files).is_none();
+        }
+        Ok(eligible)
+    }
+
+    /// Like [`Self::eligible_excluding`], regardless of the request's files.
+    pub(super) fn eligible_for_text(
         &self,
         input: &RoutingInput,
         refuted: &[Box<str>],

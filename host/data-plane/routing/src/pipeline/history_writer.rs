@@ -48,13 +48,13 @@ impl Routing {
         self
     }
 
-    /// Queues a decision for the history, if enabled, in under a microsecond. Skips explanations and
-    /// requests without an audit event.
+    /// Queues a decision for the history, if enabled, in under a microsecond. Skips explanations,
+    /// requests without an audit event, and those with files, which a replay of the text would misroute.
     pub fn keep(self: &Arc<Self>, state: RoutingState, routed: &Routed) {
         let Some(history) = &self.history else {
             return;
         };
-        if state.input.event.is_empty() || state.input.explain {
+        if state.input.event.is_empty() || state.input.explain || !state.input.files.is_empty() {
             return;
         }
         let routing = Arc::clone(self);

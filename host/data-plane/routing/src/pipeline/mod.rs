@@ -14,6 +14,7 @@ mod embedding_cache;
 mod excerpt;
 mod explain;
 mod fast_path;
+mod files;
 pub mod history_record;
 mod history_writer;
 mod language;
@@ -98,6 +99,8 @@ pub struct RoutingInput {
     event: String,
     /// An agent to exclude, to find out where the request would go without it.
     without: Option<String>,
+    /// See [`RouteRequest::files`].
+    files: Vec<String>,
     /// Whether the agents are only to be listed. Failed ones and all remote twins are then eligible.
     is_lookup: bool,
     /// Whether a training is pending, and the model lacks some of the directory's cards.
@@ -189,7 +192,8 @@ impl Routing {
         let memory = conversation
             .as_ref()
             .and_then(|key| self.memories.of(key, agent));
-        let key = Key::new(scope, &text).filter(|_| request.without.is_none());
+        let is_cacheable = request.without.is_none() && request.files.is_empty();
+        let key = Key::new(scope, &text).filter(|_| is_cacheable);
         let known = key.as_ref().map(|key| key.text().to_owned());
         let lacks_cards = |trained: &TrainedModel| !trained.covers(directory.revision);
         let is_model_stale = !is_settled && trained.as_deref().is_some_and(lacks_cards);
@@ -211,6 +215,7 @@ impl Routing {
             accept: parts.accept,
             event: request.event.to_owned(),
             without: request.without.map(str::to_owned),
+            files: request.files.to_vec(),
             is_lookup: false,
             is_model_stale,
         };

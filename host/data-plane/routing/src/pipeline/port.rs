@@ -2,7 +2,7 @@
 
 use super::method::routing_method;
 use super::steering::Purpose;
-use super::{Routed, Routing, RoutingState};
+use super::{Routed, Routing, RoutingState, files};
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
 use kgents_engine::deciders::router::Method;
@@ -74,6 +74,7 @@ impl Routing {
     ) -> Result<Routed, Failure> {
         let steered = self.steer(&state, &routed, purpose)?;
         log_decision(&state, &routed, steered.as_ref());
+        files::check(steered.as_ref().unwrap_or(&routed), &state.input.files)?;
         if purpose == Purpose::Call {
             self.remember(&state, steered.as_ref().unwrap_or(&routed))?;
         }
@@ -113,9 +114,12 @@ impl Router for Routing {
         request: &'a RouteRequest<'a>,
     ) -> BoxFuture<'a, Result<Route, Failure>> {
         Box::pin(async move {
-            self.resolve_for(Purpose::Call, principal, request)
-                .await
-                .map(Route::from)
+            let resolving = Arc::clone(&self).resolve_for(Purpose::Call, principal, request);
+            let mut routed = resolving.await?;
+            if routed.agent.is_none() && !request.files.is_empty() {
+                routed = Box::pin(self.explain_miss(principal, request, routed)).await?;
+            }
+            Ok(Route::from(routed))
         })
     }
 }

@@ -304,7 +304,7 @@ impl Routing {
         own.agent.as_deref().filter(|_| applies)
     }
 
-    /// Returns the rule's target, if it is eligible. Feedback cannot override a rule.
+    /// Returns the rule's target, if it is eligible. Neither feedback nor a file overrides a rule.
     fn rule(&self, state: &RoutingState) -> Result<Option<Ruled>, Failure> {
         let input = &state.input;
         let Some((rule, agent)) = &input.rule else {
@@ -314,7 +314,7 @@ impl Routing {
             return Ok(None);
         };
         let refuted = state.overrides.by_files(&input.normalised);
-        let eligible = self.eligible_excluding(input, refuted, &[agent])?;
+        let eligible = self.eligible_for_text(input, refuted, &[agent])?;
         Ok(eligible.contains(&true).then(|| Ruled {
             agent: agent.name.clone(),
             cluster: agent.cluster.to_string(),

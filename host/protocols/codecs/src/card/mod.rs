@@ -9,14 +9,17 @@ pub mod declarations;
 mod declared_interface;
 pub mod deprecation;
 mod fields;
+mod input_modes;
 mod input_schemas;
 pub mod interface;
 pub(crate) mod legacy;
+pub mod media_type;
+mod portable;
 pub(crate) mod repair;
 mod resource;
 mod tenant;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use kgents_types::json::{self, ReadError, clip};
@@ -32,11 +35,13 @@ use crate::card::interface::{Interface, interfaces, mesh_interfaces};
 
 pub use call_settings::CallSettings;
 pub use credentials::may_be_credential;
+pub use input_modes::InputModes;
 pub use input_schemas::InputSchemas;
+pub use portable::PortableCard;
 pub use resource::LABELS_MAX;
 
 /// The size limit of a card.
-pub const CARD_BYTES_MAX: usize = 256 * 1024;
+pub const CARD_BYTES_MAX: usize = 1024 * 1024;
 /// The length limit of names and versions.
 pub const NAME_CHARS_MAX: usize = 128;
 /// The length limit of descriptions and examples.
@@ -44,7 +49,7 @@ pub const DESCRIPTION_CHARS_MAX: usize = 8192;
 /// The maximum number of interfaces per agent.
 pub const INTERFACES_MAX: usize = 16;
 /// The maximum number of skills per agent.
-pub const SKILLS_MAX: usize = 256;
+pub const SKILLS_MAX: usize = 4096;
 /// The maximum number of tags, and of examples, per skill.
 pub const TAGS_MAX: usize = 128;
 /// The maximum number of extensions per agent.
@@ -111,6 +116,8 @@ pub struct Card {
     pub skills: Vec<Skill>,
     /// The schemas of the skills that declare their input.
     pub input_schemas: InputSchemas,
+    /// The media types of the files that it accepts.
+    pub input_modes: InputModes,
     /// Whether it streams.
     pub streaming: bool,
     /// Whether it sends push notifications.
@@ -213,7 +220,8 @@ impl Card {
         let input_schemas = capabilities.as_ref().map(input_schemas::read).transpose()?;
         let has_legacy_extended = legacy::has_extended(fields)?;
         let capabilities = Capabilities::of(capabilities, has_legacy_extended)?;
-        let (skills, rewritten) = skills(fields)?;
+        let skill_fields = skill_fields(fields)?;
+        let (skills, rewritten) = skills(&skill_fields)?;
         Ok(Self {
             name: fields.required("name", NAME_CHARS_MAX, ONE_LINE)?,
             description: fields.text("description", DESCRIPTION_CHARS_MAX, LINES)?,
@@ -221,6 +229,7 @@ impl Card {
             interfaces,
             skills,
             input_schemas: input_schemas.unwrap_or_default(),
+            input_modes: InputModes::of_card(fields, &skill_fields),
             streaming: capabilities.streaming,
             pushes: capabilities.pushes,
             has_extended: capabilities.has_extended,
@@ -274,6 +283,14 @@ impl Card {
     pub fn is_server(&self) -> bool {
         let interface = self.interface();
         interface.is_some_and(|interface| interface.binding == Binding::Mcp)
+    }
+
+    /// Returns the first of these [media types](crate::card::media_type::of_files) that the agent does not
+    /// accept. An MCP server accepts none, because a tool call has no place for a message's file.
+    #[must_use]
+    pub fn unaccepted<'a>(&self, files: &'a [String]) -> Option<&'a str> {
+        let mut files = files.iter().map(String::as_str);
+        files.find(|file| self.is_server() || !self.input_modes.cover(file))
     }
 
     /// The settings of users' own logins, if this MCP server needs them.
@@ -343,6 +360,7 @@ impl Card {
         labels.extend(spec.pin.then(|| (PIN_LABEL.to_owned(), "true".to_owned())));
         Ok(Self {
             is_resource: true,
+            input_modes: InputModes::of_labels(&labels),
             call_settings,
             raw,
             labels,
@@ -400,12 +418,19 @@ impl Capabilities {
     }
 }
 
+fn skill_fields<'a>(card: &Fields<'a>) -> Result<Vec<Fields<'a>>, Failure> {
+    let skills = card.array("skills", SKILLS_MAX)?.into_iter().enumerate();
+    skills
+        .map(|(index, raw)| Fields::read(&format!("skills[{index}]"), raw.get()))
+        .collect()
+}
+
 /// Parses the skills. Also returns the JSON of each, without its security requirements.
-fn skills(fields: &Fields<'_>) -> Result<(Vec<Skill>, Vec<String>), Failure> {
+fn skills(all: &[Fields<'_>]) -> Result<(Vec<Skill>, Vec<String>), Failure> {
     let mut skills: Vec<Skill> = Vec::new();
     let mut kept = Vec::new();
-    for (index, raw) in fields.array("skills", SKILLS_MAX)?.into_iter().enumerate() {
-        let fields = Fields::read(&format!("skills[{index}]"), raw.get())?;
+    let mut ids = HashSet::new();
+    for (index, fields) in all.iter().enumerate() {
         let dropped = ["securityRequirements", "security"];
         fields.strict(&[
             "id",
@@ -418,7 +443,7 @@ fn skills(fields: &Fields<'_>) -> Result<(Vec<Skill>, Vec<String>), Failure> {
         ])?;
         let id = fields.required("id", NAME_CHARS_MAX, ONE_LINE)?;
         // A2A 1.0.1 §4.4.5: skill ids are unique within an agent.
-        if skills.iter().any(|skill| skill.id == id) {
+        if !ids.insert(id.clone()) {
             let problem = format!(
                 "is `{}`, the same as an earlier skill; skill ids must be unique",
                 clip(&id, 64)

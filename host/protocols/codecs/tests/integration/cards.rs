@@ -300,7 +300,7 @@ fn an_invalid_card_is_refused_by_field() {
             "`capabilities.push_notifications` could be mistaken for `capabilities.pushNotifications`",
         ),
         (member("skills", json!({})), "`skills` must be an array"),
-        (member("skills", many(257)), "`skills` has more than 256"),
+        (member("skills", many(4097)), "`skills` has more than 4096"),
         (
             member("skills", json!([7])),
             "`skills[0]` must be an object",
@@ -387,8 +387,8 @@ fn an_invalid_card_is_refused_by_field() {
             "`supportedInterfaces[0].Url` could be mistaken",
         ),
         (
-            member("x", json!("x".repeat(300_000))),
-            "the card exceeds 262144 bytes",
+            member("x", json!("x".repeat(1_100_000))),
+            "the card exceeds 1048576 bytes",
         ),
     ] {
         let (message, _) = parse(&card).unwrap_err();

@@ -73,7 +73,7 @@ pub struct Spec {
     /// Instead of `interfaces`: an MCP server that the mesh starts and calls over stdio.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<Program>,
-    /// The agent's skills, at most 256.
+    /// The agent's skills, at most 4,096.
     #[serde(default)]
     pub skills: Vec<SpecSkill>,
     /// More skills, in a short form whose `name` is the skill's id.

@@ -324,6 +324,7 @@ impl Admin {
             explain: query.explain,
             event: &interaction.context().event,
             without: None,
+            files: &[],
         };
         let started = tokio::time::Instant::now();
         let routed = self.resolve_visible(principal, &request).await?;

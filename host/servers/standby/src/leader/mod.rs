@@ -205,6 +205,7 @@ impl Leader {
             explain: false,
             event,
             without: question.without.as_deref(),
+            files: &question.files,
         };
         let route = Arc::clone(&exchange.router)
             .route(principal, &request)

@@ -220,6 +220,7 @@ pub fn resource(
                 .clone()
                 .into_iter()
                 .filter(|_| is_local)
+                .chain(card.input_modes.label().filter(|_| !card.is_server()))
                 .collect(),
             credentials: (!credentials.is_empty()).then_some(CredentialList::Many(credentials)),
             timeout: own.timeout,

@@ -3,6 +3,7 @@
 
 use super::policy::Authorizer;
 use crate::request_path::operation_facts::message_of;
+use kgents_codecs::card::media_type;
 use kgents_directory::{Agent, Status};
 use kgents_ports::ownership::{caller, conversations_with, shared_with};
 use kgents_ports::principal::Principal;
@@ -58,6 +59,10 @@ pub(crate) fn find(
     let can_serve =
         agent.status() != Status::Failed && (agent.card.streaming || !call.operation.streams());
     if !can_serve || sample(key) >= canary.share {
+        return Ok(None);
+    }
+    let files = media_type::of_files(message);
+    if agent.card.unaccepted(&files).is_some() {
         return Ok(None);
     }
     let requests = [Action::List, Action::Invoke]

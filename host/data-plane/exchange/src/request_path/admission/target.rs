@@ -5,6 +5,7 @@ use super::reflexes::rule;
 use super::{canary, owner};
 use crate::request_path::operation_facts::message_of;
 use crate::request_path::{AuditContext, ControlPlane};
+use kgents_codecs::card::media_type;
 use kgents_directory::Agent;
 use kgents_ports::metrics::Metrics;
 use kgents_ports::principal::Principal;
@@ -122,6 +123,7 @@ impl Targets<'_> {
                 .authorizer
                 .check(context, principal, ask, "the mesh"),
         )?;
+        let files = media_type::of_files(message);
         let request = RouteRequest {
             text: &message.text,
             context: message.context_id.as_deref(),
@@ -129,6 +131,7 @@ impl Targets<'_> {
             explain: false,
             event: &context.event,
             without: None,
+            files: &files,
         };
         let started = tokio::time::Instant::now();
         let mut route = Arc::clone(self.router).route(principal, &request).await?;

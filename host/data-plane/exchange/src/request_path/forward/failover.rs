@@ -8,6 +8,7 @@ use super::agent_call::AgentCall;
 use crate::request_path::arrival::chain::join;
 use crate::request_path::arrival::declared::note_subject;
 use crate::request_path::{AuditContext, Done, Exchange, Interaction};
+use kgents_codecs::card::media_type;
 use kgents_directory::{Agent, Status};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource, Route};
@@ -56,7 +57,7 @@ impl Exchange {
         };
         route.method = RoutingMethod::Federated;
         route.degraded = Some(DEGRADED);
-        for twin in self.twins(principal, &agent)? {
+        for twin in self.twins(principal, &agent, message)? {
             failure = interaction.fail_response_rules(failure);
             interaction.fail(&failure)?;
             let next = self.next_attempt(interaction, call);
@@ -96,20 +97,27 @@ impl Exchange {
         Err(failure)
     }
 
-    /// The twins that the caller may be routed to, in the router's order: healthy ones first, then
-    /// those in this region, then by name.
-    fn twins(&self, principal: &Principal, agent: &Agent) -> Result<Vec<Arc<Agent>>, Failure> {
+    /// The twins that the caller may be routed to and that accept the message's files, in the
+    /// router's order: healthy ones first, then those in this region, then by name.
+    fn twins(
+        &self,
+        principal: &Principal,
+        agent: &Agent,
+        message: &Message,
+    ) -> Result<Vec<Arc<Agent>>, Failure> {
         let directory = self.catalog.directory();
         // Other clusters refuse anonymous callers.
         if !directory.has_remote() || !principal.is_identified() {
             return Ok(Vec::new());
         }
+        let files = media_type::of_files(message);
         let mut twins = Vec::new();
         for twin in directory.agents().filter(|other| {
             other.is_remote()
                 && other.home_name() == agent.home_name()
                 && other.name != agent.name
                 && other.status() != Status::Failed
+                && other.card.unaccepted(&files).is_none()
         }) {
             let requests = [Action::List, Action::Route, Action::Invoke]
                 .map(|action| PolicyRequest::new(action, Resource::Agent(twin)));
