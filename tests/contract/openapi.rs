@@ -30,7 +30,7 @@ fn every_operation_has_a_typed_request_and_typed_responses() {
         for body in responses.chain(request) {
             for (media_type, content) in body["content"].as_object().unwrap() {
                 let schema = &content["schema"];
-                if media_type != "application/json" {
+                if !media_type.ends_with("json") {
                     assert_eq!(schema["type"], "string", "{id}");
                     continue;
                 }
