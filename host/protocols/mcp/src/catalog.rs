@@ -18,6 +18,8 @@ use crate::item;
 use crate::object::{Object, Raw};
 use crate::version;
 
+/// The identifier of the Skills extension.
+pub(crate) const SKILLS: &str = "io.modelcontextprotocol/skills";
 /// The limit on one list's items. A card has room for as many tools.
 const ITEMS_MAX: usize = SKILLS_MAX;
 /// The limit on one list's pages without a new item, in case pagination never ends.
@@ -49,6 +51,9 @@ pub struct Offer {
     pub resources: Vec<Object>,
     /// Its resource templates.
     pub resource_templates: Vec<Object>,
+    /// Its entries of the Skills extension, which are not the skills of its card.
+    #[serde(rename = "skills", skip_serializing_if = "Vec::is_empty")]
+    pub agent_skills: Vec<Object>,
     /// The first few rejected items, each with the reason, and the limits that a list exceeds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
@@ -93,6 +98,13 @@ impl Offer {
             )
             .await;
             offer.resource_templates = templates.unwrap_or_default();
+        }
+        if has.object("extensions").has(SKILLS) {
+            // A failing extension must not hide the server's tools.
+            match list_all(service, "skills/list", "skills", left_out).await {
+                Ok(skills) => offer.agent_skills = skills,
+                Err(fault) => left_out.push(format!("skills: {}", line(&fault.message, 200))),
+            }
         }
         Ok(offer)
     }

@@ -118,7 +118,7 @@ pub fn read(raw: &RawValue, list: &str, seen: &mut HashSet<String>) -> Result<Ob
     })?;
     let item = normalized(item);
     let key = match list {
-        "resources" => "uri",
+        "resources" | "skills" => "uri",
         "resourceTemplates" => "uriTemplate",
         _ => "name",
     };
@@ -128,7 +128,11 @@ pub fn read(raw: &RawValue, list: &str, seen: &mut HashSet<String>) -> Result<Ob
             .filter(is_nonblank)
             .ok_or(ItemError::Unidentified(name))
     };
-    let id = text("name").and(text(key))?;
+    // A skill has its name in `frontmatter`.
+    if list != "skills" {
+        text("name")?;
+    }
+    let id = text(key)?;
     if let Err(source) = check_content(&item, list) {
         return Err(ItemError::Invalid { id, source });
     }

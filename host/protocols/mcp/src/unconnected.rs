@@ -40,6 +40,7 @@ pub fn answer(offer: Offer, ask: &Ask, changes: BoxStream<'static, ()>) -> Event
         "prompts/list" => result.set("prompts", &offer.prompts),
         "resources/list" => result.set("resources", &offer.resources),
         "resources/templates/list" => result.set("resourceTemplates", &offer.resource_templates),
+        "skills/list" => result.set("skills", &offer.agent_skills),
         _ => {}
     }
     once(Ok(result))
