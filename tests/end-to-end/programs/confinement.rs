@@ -45,6 +45,8 @@ fn a_shell_reaches_neither_the_meshs_files_nor_its_process_nor_another_users_fol
         ("server.py".into(), "import beside".into()),
         ("beside.py".into(), module),
         ("secrets/openai".into(), "key".into()),
+        (".env".into(), "KEY=key".into()),
+        ("../.git/config".into(), String::new()),
     ]);
     let mesh = start(setup);
     let his = shell(
@@ -74,6 +76,8 @@ fn a_shell_reaches_neither_the_meshs_files_nor_its_process_nor_another_users_fol
     for refused in [
         "cat $MESH/secrets/openai",
         "ls $MESH/secrets",
+        "cat $MESH/.env",
+        "cat $MESH/../.git/config",
         "cat $MESH/mesh.yaml",
         "cat $MESH/policies/all.cedar",
         "echo >$MESH/policies/new.cedar",

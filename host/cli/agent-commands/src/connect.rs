@@ -40,10 +40,10 @@ pub async fn connect(args: &ConnectArgs, context: &Context) -> Result<Exit, Fail
     let opened = match page.filter(|_| context.remote.is_none()) {
         _ if args.no_open => Ok(()),
         Some(page) => {
-            browser::open_privately(&format!(
-                "{}&page={page}",
-                console_url(mesh.run(), context)?
-            ))
+            browser::open_privately(
+                &format!("{}&page={page}", console_url(mesh.run(), context)?),
+                &context.data_dir,
+            )
             .await
         }
         None => browser::open(&link),

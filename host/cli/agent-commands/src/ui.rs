@@ -19,7 +19,11 @@ pub async fn run(args: &UiArgs, context: &Context) -> Result<Exit, Failure> {
     context
         .output
         .show(&serde_json::json!({ "url": url }), |_| url.clone());
-    if !args.no_open && browser::open_privately(&url).await.is_err() {
+    if !args.no_open
+        && browser::open_privately(&url, &context.data_dir)
+            .await
+            .is_err()
+    {
         context.output.note(browser::OPEN_YOURSELF);
     }
     if context

@@ -20,8 +20,11 @@ pub fn open(url: &str) -> io::Result<()> {
 }
 
 /// Opens a link with a token through a private file, since other users can read a process's arguments.
-pub async fn open_privately(url: &str) -> io::Result<()> {
-    let mut page = tempfile::Builder::new().suffix(".html").tempfile()?;
+pub async fn open_privately(url: &str, data_dir: &std::path::Path) -> io::Result<()> {
+    let folder = kgents_config::paths::private_temp_dir(data_dir);
+    let mut page = tempfile::Builder::new()
+        .suffix(".html")
+        .tempfile_in(folder)?;
     write!(
         page,
         "<meta http-equiv=\"refresh\" content=\"0;url={}\">",

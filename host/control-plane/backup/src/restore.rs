@@ -107,13 +107,14 @@ impl Drop for Staging {
 
 impl Restore {
     /// Checks an archive and compares it with the data folder, whose mesh may be running. Writes
-    /// only to the system's temporary folder.
+    /// only to a temporary folder.
     ///
     /// # Errors
     /// If the archive is damaged or newer, or the folder is not a mesh's.
     pub fn preview(target: Target<'_>, input: impl Read) -> Result<Plan, Error> {
         check_target(target.data_dir)?;
-        let temporary = tempfile::tempdir().map_err(cannot("write to", &std::env::temp_dir()))?;
+        let parent = kgents_config::paths::private_temp_dir(target.data_dir);
+        let temporary = tempfile::tempdir_in(&parent).map_err(cannot("write to", &parent))?;
         let folders = Folders {
             present: target.data_dir,
             backup: &temporary.path().join("data"),

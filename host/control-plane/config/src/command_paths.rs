@@ -47,9 +47,22 @@ pub fn anchor(program: &mut Program, base: &Path, dot: Dot) {
     if program.cwd.is_some() {
         return;
     }
-    if needs_folder(program, base) {
+    if runs_project(program, base)
+        && program
+            .command
+            .first()
+            .is_some_and(|name| Path::new(name).ends_with("uv"))
+    {
+        let project = ["--project".to_owned(), base.to_string_lossy().into_owned()];
+        program.command.splice(1..1, project);
+    }
+    if runs_project(program, base) || needs_folder(program, base) {
         program.cwd = Some(base.to_string_lossy().into_owned());
         return;
+    }
+    if runs_local_module(&program.command, base) {
+        let path = EnvValue::Text(base.to_string_lossy().replace("${", "$${"));
+        program.env.entry("PYTHONPATH".to_owned()).or_insert(path);
     }
     for (index, argument) in program.command.iter_mut().enumerate() {
         let (flag, value) = split_flag(argument);
@@ -57,13 +70,20 @@ pub fn anchor(program: &mut Program, base: &Path, dot: Dot) {
             "." => dot == Dot::Base,
             // The executable is looked up in `PATH`.
             _ if !value.contains('/') && value != ".." => index > 0 && base.join(value).is_file(),
-            _ => exists(value, base),
+            _ => exists(value, base) || is_new_file(value, base, dot),
         };
         if is_path {
             let path: std::path::PathBuf = base.join(value).components().collect();
             *argument = format!("{flag}{}", path.display());
         }
     }
+}
+
+/// Whether a command has Python's `-m` with a module in `base`.
+fn runs_local_module(command: &[String], base: &Path) -> bool {
+    let module = command.iter().skip_while(|part| *part != "-m").nth(1);
+    let package = module.and_then(|module| module.split('.').next());
+    package.is_some_and(|name| exists(name, base) || exists(&format!("{name}.py"), base))
 }
 
 /// Splits `--flag=value` after the sign.
@@ -76,6 +96,41 @@ fn exists(text: &str, base: &Path) -> bool {
     !text.is_empty() && Path::new(text).is_relative() && base.join(text).exists()
 }
 
+/// Whether a text names a file that the program is to create in an existing folder of `base`.
+fn is_new_file(text: &str, base: &Path, dot: Dot) -> bool {
+    let folder = text.rsplit_once('/').map(|(folder, _)| folder);
+    let folder = folder.filter(|folder| *folder != "." || dot == Dot::Base);
+    // An image or a package has a slash too.
+    let is_file = Path::new(text).extension().is_some() && !text.contains([':', '@', ' ']);
+    is_file && folder.is_some_and(|folder| exists(folder, base))
+}
+
+/// Whether a command names a script or another file or folder in `base`.
+pub(crate) fn names_path_in(program: &Program, base: &Path) -> bool {
+    let mut values = program.command.iter().map(|part| split_flag(part).1);
+    values.any(|value| {
+        value != "." && exists(value, base) && (value.contains('/') || base.join(value).is_file())
+    })
+}
+
+/// Whether a command runs the project that it finds in its working directory `base`.
+fn runs_project(program: &Program, base: &Path) -> bool {
+    let Some((executable, arguments)) = program.command.split_first() else {
+        return false;
+    };
+    let has = |words: &[&str]| {
+        let mut flags = arguments.iter().filter_map(|one| one.split('=').next());
+        flags.any(|flag| words.contains(&flag))
+    };
+    let is_project = |folder: &Path| PROJECT_FILES.iter().any(|file| folder.join(file).exists());
+    PROJECT_TOOLS
+        .iter()
+        .any(|name| Path::new(executable).ends_with(name))
+        && has(&PROJECT_COMMANDS)
+        && !has(&PROJECT_FLAGS)
+        && base.ancestors().any(is_project)
+}
+
 /// Whether a command refers to something in `base` in a way that cannot be rewritten.
 fn needs_folder(program: &Program, base: &Path) -> bool {
     let Some((executable, arguments)) = program.command.split_first() else {
@@ -86,16 +141,13 @@ fn needs_folder(program: &Program, base: &Path) -> bool {
             .iter()
             .any(|name| Path::new(executable).ends_with(name))
     };
-    let has = |words: &[&str]| {
-        let mut flags = arguments.iter().filter_map(|one| one.split('=').next());
-        flags.any(|flag| words.contains(&flag))
+    let is_path = |word: &str| {
+        (word.contains(['/', '.']) && exists(word, base)) || is_new_file(word, base, Dot::Own)
     };
-    let is_path = |word: &str| word.contains(['/', '.']) && exists(word, base);
     let in_argument = |(before, argument): (&String, &String)| {
         let (_, value) = split_flag(argument);
-        let module = value.split('.').next().unwrap_or_default();
         match before.as_str() {
-            "-m" => exists(module, base) || exists(&format!("{module}.py"), base),
+            "-m" => false,
             "-c" if is_one_of(&SHELLS) => value.split_whitespace().any(is_path),
             "-v" | "--volume" => value.split(':').take(1).any(is_path),
             _ if value == "." => before == executable && is_one_of(&["node", "bun", "python3"]),
@@ -107,11 +159,7 @@ fn needs_folder(program: &Program, base: &Path) -> bool {
         }
     };
     let in_variable = |value: &EnvValue| matches!(value, EnvValue::Text(text) if is_path(text));
-    let is_project = |folder: &Path| PROJECT_FILES.iter().any(|file| folder.join(file).exists());
-    let runs_project = is_one_of(&PROJECT_TOOLS) && has(&PROJECT_COMMANDS) && !has(&PROJECT_FLAGS);
-    (runs_project && base.ancestors().any(is_project))
-        || program.command.iter().zip(arguments).any(in_argument)
-        || program.env.values().any(in_variable)
+    program.command.iter().zip(arguments).any(in_argument) || program.env.values().any(in_variable)
 }
 
 #[cfg(test)]
@@ -139,8 +187,16 @@ mod tests {
                 Some("uv --project BASE/docs run s"),
             ),
             ("docker run -i image", Some("docker run -i image")),
-            ("python3 -m server", None),
-            ("uv run server.py", None),
+            ("python3 -m server", Some("python3 -m server")),
+            (
+                "uv run server.py",
+                Some("uv --project BASE run BASE/server.py"),
+            ),
+            (
+                "s docs/new.db docs/image",
+                Some("s BASE/docs/new.db docs/image"),
+            ),
+            ("npm start", None),
             ("node .", None),
             ("s docs", None),
             ("sh -c exec\tserver.py", None),
@@ -155,6 +211,7 @@ mod tests {
             let found = found.replace(base.to_str().unwrap(), "BASE");
             assert_eq!(found, expected.unwrap_or(command));
             assert_eq!(program.cwd.is_some(), expected.is_none(), "{command}");
+            assert_eq!(program.env.is_empty(), command != "python3 -m server");
         }
     }
 }

@@ -195,6 +195,16 @@ fn is_on(value: &str) -> bool {
         .any(|word| value.eq_ignore_ascii_case(word))
 }
 
+/// The folder in the data folder for temporary files that local MCP servers must not reach.
+pub const SCRATCH: &str = ".run";
+
+/// Where to put a temporary file with a secret. [`SCRATCH`] exists once the mesh has confined a local
+/// MCP server, which can read the system's temporary folder.
+pub fn private_temp_dir(data_dir: &Path) -> PathBuf {
+    let scratch = Some(data_dir.join(SCRATCH)).filter(|scratch| scratch.is_dir());
+    scratch.unwrap_or_else(std::env::temp_dir)
+}
+
 /// Creates the data folder with owner-only access, unless it exists.
 pub fn make_data_dir(dir: &Path) -> std::io::Result<()> {
     if dir.is_dir() {

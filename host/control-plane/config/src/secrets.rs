@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use kgents_types::resources::{
-    AgentCard, CredentialList, Credentials, EnvValue, Program, Spec, secret_reference,
+    AgentCard, CredentialList, Credentials, EnvValue, Spec, secret_reference,
 };
 
-use crate::command_paths::{Dot, anchor};
+use crate::command_paths::{Dot, anchor, names_path_in};
 
 /// Returns the credential files that a JSON card refers to.
 pub fn files(json: &str) -> Vec<PathBuf> {
@@ -43,23 +43,11 @@ pub fn placed(json: String, dir: &Path) -> String {
             }
         }
         program.cwd.iter_mut().for_each(resolve);
-        let here = std::env::current_dir()
-            .ok()
-            .filter(|_| has_relative_path(program));
+        let is_here = |here: &PathBuf| names_path_in(program, here) && !names_path_in(program, dir);
+        let here = std::env::current_dir().ok().filter(is_here);
         anchor(program, here.as_deref().unwrap_or(dir), Dot::Own);
     }
     serde_json::to_string(&card).unwrap_or(json)
-}
-
-/// Whether a command refers to a path relative to the mesh's working directory.
-fn has_relative_path(program: &Program) -> bool {
-    let values = program
-        .command
-        .iter()
-        .filter_map(|argument| argument.rsplit('=').next());
-    values
-        .map(Path::new)
-        .any(|path| path.is_relative() && path != Path::new(".") && path.exists())
 }
 
 /// Replaces each [`secret_reference`] of a JSON card by what `read` gives for its file. `None` if the

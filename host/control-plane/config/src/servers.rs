@@ -71,6 +71,7 @@ impl Server {
             command: Command::List(program.command),
             args: Vec::new(),
             cwd: program.cwd,
+            env: program.env,
             ..self
         }
     }

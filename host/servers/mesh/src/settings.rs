@@ -11,7 +11,9 @@ pub mod sidecars;
 use crate::deciders;
 use crate::listener::Addresses;
 use kgents_config::programs::MeshFiles;
-use kgents_config::{Config, Environment, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range};
+use kgents_config::{
+    Config, Environment, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range,
+};
 use kgents_nucleus::{HistorySettings, Settings};
 use kgents_upstream::dial::programs::ProgramSettings;
 use kgents_upstream::dial::{Allow, Timeouts};
@@ -109,12 +111,13 @@ pub(crate) fn nucleus(
 
 fn programs(config: &Config) -> anyhow::Result<ProgramSettings> {
     let link = kgents_storage_backend::Link::read(&config.data_dir)?;
-    let state_key = link.map(|link| link.settings.key_file);
-    let files = MeshFiles::new(config, Environment::read(), state_key);
+    let of_database = link.map(|link| link.settings.secret_files()).transpose()?;
+    let files = MeshFiles::new(config, Environment::read(), of_database.unwrap_or_default());
     Ok(ProgramSettings {
         processes_max: config.mesh.programs.processes as usize,
         idle: config.mesh.programs.idle.get(),
         folders: Some(config.data_dir.join(kgents_config::programs::FOLDER)),
+        scratch: Some(config.data_dir.join(kgents_config::paths::SCRATCH)),
         files: Some(std::sync::Arc::new(files)),
     })
 }

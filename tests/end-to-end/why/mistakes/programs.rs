@@ -13,7 +13,7 @@ use super::{Fix, Mistake, World, check, write_card};
 /// A server that needs a variable, as most that wrap a vendor's API do.
 const NEEDS_KEY: &str = r#"#!/bin/sh
 [ -n "$FILES_API_KEY" ] || { echo "FILES_API_KEY is not set" >&2; exit 1; }
-exec ./server
+exec "$(dirname "$0")/server"
 "#;
 
 /// The program `files`, with the tool `search`.

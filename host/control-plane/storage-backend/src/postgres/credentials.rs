@@ -57,7 +57,7 @@ impl Servers {
     }
 
     /// The file that a parameter names, or else libpq's default in the home folder if that exists.
-    fn file(&self, parameter: &str, default: &str) -> Option<PathBuf> {
+    pub fn file(&self, parameter: &str, default: &str) -> Option<PathBuf> {
         let named = self.conninfo.get(parameter).map(PathBuf::from);
         named.or_else(|| Some(std::env::home_dir()?.join(default)).filter(|path| path.exists()))
     }

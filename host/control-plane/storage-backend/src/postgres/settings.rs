@@ -77,6 +77,20 @@ impl Settings {
         })
     }
 
+    /// The files with the state key, and with the password or key for the database's login.
+    ///
+    /// # Errors
+    /// If the URL is invalid.
+    pub fn secret_files(&self) -> Result<Vec<PathBuf>, Error> {
+        let servers = self.servers()?;
+        let password = servers.file("passfile", ".pgpass");
+        let key = servers.file("sslkey", ".postgresql/postgresql.key");
+        Ok([Some(self.key_file.clone()), password, key]
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+
     pub(super) fn servers(&self) -> Result<Servers, Error> {
         let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
         Servers::new(Conninfo::parse(&self.url, variable)?)

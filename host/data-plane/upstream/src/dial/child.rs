@@ -65,8 +65,18 @@ pub(super) struct Launch {
 struct Supervisor {
     launch: Launch,
     state: tokio::sync::Mutex<State>,
-    /// The requests of the latest process that takes any, which can be read during a start or stop.
-    latest: parking_lot::Mutex<Option<Arc<PendingRequests>>>,
+    /// Unlike `state`, it can be read during a start or stop.
+    latest: parking_lot::Mutex<Option<Latest>>,
+}
+
+/// The latest process.
+#[derive(Clone)]
+struct Latest {
+    pending: Arc<PendingRequests>,
+    /// What this process has printed. [`Launch::output`] mixes all processes of the server.
+    output: Arc<LastOutput>,
+    /// Whether it only finishes its calls.
+    is_stopping: bool,
 }
 
 #[derive(Default)]
@@ -144,8 +154,23 @@ impl StdioTransport {
     }
 
     fn open(&self) -> Option<Arc<PendingRequests>> {
-        let latest = self.0.latest.lock().clone();
-        latest.filter(|pending| !pending.is_closed())
+        let latest = self.0.latest.lock().clone()?;
+        (!latest.is_stopping && !latest.pending.is_closed()).then_some(latest.pending)
+    }
+
+    /// Whether the latest process has ever sent a message.
+    pub fn has_answered(&self) -> bool {
+        let latest = self.0.latest.lock();
+        latest
+            .as_ref()
+            .is_some_and(|latest| latest.pending.has_answered())
+    }
+
+    /// Forgets what the latest process has printed.
+    pub fn forget_output(&self) {
+        if let Some(latest) = &*self.0.latest.lock() {
+            latest.output.clear();
+        }
     }
 
     /// Whether a process is running and takes requests.
@@ -203,7 +228,9 @@ impl StdioTransport {
             "restarting the MCP server: {why}"
         );
         state.started = None;
-        *self.0.latest.lock() = None;
+        if let Some(latest) = &mut *self.0.latest.lock() {
+            latest.is_stopping = true;
+        }
         if grace.is_zero() || !running.pending.is_busy() {
             // Under the lock, since the next process may need this one's port or files.
             return running.end().await;
@@ -305,7 +332,6 @@ impl Supervisor {
         })?;
         let found = running.connection();
         state.report = Some(running.report.clone());
-        *self.latest.lock() = Some(Arc::clone(&running.pending));
         state.running = Some(running);
         self.launch.started.send_replace(());
         Ok(found)
@@ -353,7 +379,7 @@ impl Supervisor {
         let (stderr_open, stderr_end) = oneshot::channel();
         let exit = process.exit();
         let name = self.launch.name.clone();
-        let last = Arc::clone(&self.launch.output);
+        let last = Arc::<LastOutput>::default();
         let report = exit_report::of_process(name.clone(), exit, stderr_end, Arc::clone(&last));
         let child = process.first();
         let (Some(input), Some(output), Some(errors)) =
@@ -367,6 +393,11 @@ impl Supervisor {
         tracing::info!(server = self.launch.name, pid = child.id(), "started");
         let (lines, to_write) = mpsc::channel(QUEUE_CAPACITY);
         let pending = PendingRequests::new(self.launch.audience);
+        *self.latest.lock() = Some(Latest {
+            pending: Arc::clone(&pending),
+            output: Arc::clone(&last),
+            is_stopping: false,
+        });
         let mut streams = JoinSet::new();
         let input = streams.spawn(write(input, to_write));
         let reading = read(name.clone(), output, Arc::clone(&pending), lines.clone());
@@ -376,6 +407,7 @@ impl Supervisor {
             secrets,
             values: Vec::from_iter(values.iter().flat_map(|all| all.lines()).map(str::to_owned)),
             last,
+            of_server: Arc::clone(&self.launch.output),
             startup: Arc::default(),
             pending: Arc::clone(&pending),
         };
@@ -457,6 +489,7 @@ struct Stderr {
     /// The lines of all its variables. Only operators read the output, so settings are masked too.
     values: Vec<String>,
     last: Arc<LastOutput>,
+    of_server: Arc<LastOutput>,
     startup: Arc<LastOutput>,
     pending: Arc<PendingRequests>,
 }
@@ -475,7 +508,8 @@ impl Stderr {
             if !self.pending.has_answered() {
                 self.startup.push(line.clone(), false);
             }
-            self.last.push(line, std::mem::take(&mut is_first));
+            self.last.push(line.clone(), false);
+            self.of_server.push(line, std::mem::take(&mut is_first));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::variables::{UnsetInEnvironment, expand, from_environment};
 use crate::masking::Secrets;
+use kgents_types::resources::secret_reference::is_added_value;
 use kgents_types::resources::{EnvValue, Program};
 use parking_lot::Mutex;
 use std::cell::RefCell;
@@ -112,6 +113,7 @@ pub(super) fn credentials(program: &Program, values: &[String]) -> Secrets {
         add(name, value);
         // The source can have the more telling name.
         match source {
+            EnvValue::File { file } if is_added_value(file) => {}
             EnvValue::File { .. } => add("secret", value),
             EnvValue::Env { env } => add(env, value),
             EnvValue::Text(text) => {
@@ -211,5 +213,28 @@ impl LastOutput {
     /// The lines, oldest first.
     pub fn lines(&self) -> Vec<String> {
         self.0.lock().iter().cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_added_value_is_a_credential_only_by_its_name_or_form() {
+        for (name, file, is_masked) in [
+            ("REGION", "/mesh/secrets/agents/a/REGION", false),
+            ("API_KEY", "/mesh/secrets/agents/a/API_KEY", true),
+            ("REGION", "/mesh/secrets/region", true),
+        ] {
+            let file = file.to_owned();
+            let program = Program {
+                env: [(name.to_owned(), EnvValue::File { file })].into(),
+                ..Program::default()
+            };
+            let value = "eu-central-1-frankfurt";
+            let masked = credentials(&program, &[value.to_owned()]).mask_text(value);
+            assert_eq!(masked != value, is_masked, "{name}");
+        }
     }
 }

@@ -28,13 +28,14 @@ use std::time::Duration;
 /// The time that the nucleus needs to record a new list. A pinned server's is hidden until then.
 const RECORDING_TIME: Duration = Duration::from_secs(2);
 
-const LISTING_METHODS: [&str; 6] = [
+const LISTING_METHODS: [&str; 7] = [
     "server/discover",
     "ping",
     "tools/list",
     "prompts/list",
     "resources/list",
     "resources/templates/list",
+    "skills/list",
 ];
 
 impl UpstreamClient {

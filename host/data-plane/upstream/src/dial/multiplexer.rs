@@ -51,7 +51,8 @@ pub(super) struct PendingRequests {
     waiting: Mutex<HashMap<String, Waiter>>,
     /// Locked after `waiting`.
     abandoned: Mutex<AbandonedCalls>,
-    listening: Mutex<Vec<mpsc::Sender<Message>>>,
+    /// Each with the capabilities of the requests that it can answer.
+    listening: Mutex<Vec<(mpsc::Sender<Message>, Object)>>,
     is_closed: AtomicBool,
     /// When the first request since the server's last message was sent.
     silent_since: Mutex<Option<Instant>>,
@@ -124,13 +125,13 @@ impl PendingRequests {
     }
 
     /// Subscribes to broadcast notifications. Returns false if the server has gone.
-    pub fn listen(&self, sender: mpsc::Sender<Message>) -> bool {
+    pub fn listen(&self, sender: mpsc::Sender<Message>, capabilities: Object) -> bool {
         let mut listening = self.listening.lock();
         if self.is_closed() {
             return false;
         }
-        listening.retain(|sender| !sender.is_closed());
-        listening.push(sender);
+        listening.retain(|(sender, _)| !sender.is_closed());
+        listening.push((sender, capabilities));
         true
     }
 
@@ -172,7 +173,10 @@ impl PendingRequests {
     ) -> Option<Received> {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let (body, request) = match (outgoing.body, outgoing.id) {
-            (None, _) => return self.listen(sender).then(|| received(receiver, None)),
+            (None, _) => {
+                let is_open = self.listen(sender, outgoing.capabilities);
+                return is_open.then(|| received(receiver, None));
+            }
             (Some(body), None) => (body, None),
             (Some(body), Some(id)) => {
                 let call = outgoing.caller.map(|caller| Call {
@@ -268,7 +272,10 @@ impl PendingRequests {
         let capability = method.split('/').next().unwrap_or_default();
         let latest_listener = || {
             let listening = self.listening.lock();
-            listening.iter().rfind(|one| !one.is_closed()).cloned()
+            let able = listening.iter().filter(|(_, can)| can.has(capability));
+            able.map(|(sender, _)| sender)
+                .rfind(|sender| !sender.is_closed())
+                .cloned()
         };
         self.latest_call(|call| call.capabilities.has(capability))
             .or_else(latest_listener)
@@ -369,7 +376,7 @@ impl PendingRequests {
                 Err(TrySendError::Closed(_))
             )
         };
-        self.listening.lock().retain(|sender| !is_gone(sender));
+        self.listening.lock().retain(|(sender, _)| !is_gone(sender));
     }
 }
 

@@ -2,7 +2,7 @@
 //! server as a separate process. A watchdog ends them even if the mesh is killed.
 
 use std::io;
-use std::process::ExitStatus;
+use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -19,17 +19,16 @@ const GRACE: Duration = Duration::from_secs(2);
 ///
 /// The target `-1` means every process that the shell may signal. So the script uses it only if `$1`
 /// says that Landlock limits these, and if it cannot signal the mesh.
-#[cfg(unix)]
 const WATCHDOG: &str = r#"trap '' HUP INT TERM
 read -r group
 target=-$group
 [ "$1" = scoped ] && ! kill -0 "$PPID" && [ -d "/proc/$PPID" ] && target=-1
 read -r _
 if [ -n "$group" ] && kill -s TERM -- "$target"; then
-  sleep 2
+  command -p sleep 2
   kill -s KILL -- "$target"
 fi
-rm -rf -- "$2"
+command -p rm -rf -- "$2"
 "#;
 
 /// A process group. Dropping it kills every process that is left.
@@ -51,10 +50,11 @@ pub(super) enum Reach {
 
 /// Acts when it is dropped.
 pub(super) struct Watchdog {
-    #[cfg(unix)]
-    pipe: io::PipeWriter,
-    #[cfg(not(unix))]
-    _temporary: TempDir,
+    /// `None` on a system without a shell, such as the mesh's container image. All processes of a
+    /// container end with the mesh anyway.
+    pipe: Option<io::PipeWriter>,
+    /// Kept only without a shell to delete it.
+    _temporary: Option<TempDir>,
 }
 
 /// Tells how the leader of a group has ended, without reaping it.
@@ -95,9 +95,8 @@ impl Watchdog {
         #[cfg(unix)]
         command.process_group(0);
         let child = command.kill_on_drop(true).spawn()?;
-        #[cfg(unix)]
-        if let Some(id) = child.id() {
-            io::Write::write_all(&mut &self.pipe, format!("{id}\n").as_bytes())?;
+        if let Some((mut pipe, id)) = self.pipe.as_ref().zip(child.id()) {
+            io::Write::write_all(&mut pipe, format!("{id}\n").as_bytes())?;
         }
         let exit = ExitWatch {
             #[cfg(unix)]
@@ -116,9 +115,7 @@ impl Watchdog {
 
 impl ProcessGroup {
     /// Starts the watchdog of a new group, which also deletes `temporary`.
-    #[cfg(unix)]
     pub fn prepare(temporary: TempDir, reach: Reach) -> io::Result<Watchdog> {
-        use std::process::Stdio;
         let (input, pipe) = io::pipe()?;
         let reach = match reach {
             Reach::Group => "group",
@@ -127,20 +124,27 @@ impl ProcessGroup {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", WATCHDOG, "kgents-watchdog", reach]);
         command.arg(temporary.path()).current_dir("/").env_clear();
-        command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.stdout(Stdio::null()).stderr(Stdio::null());
         // In its own group, it survives a signal to the mesh's. The runtime reaps it.
-        command.stdin(input).process_group(0).spawn()?;
-        drop(temporary.keep());
-        Ok(Watchdog { pipe })
-    }
-
-    /// Only deletes `temporary` with the group.
-    #[cfg(not(unix))]
-    pub fn prepare(temporary: TempDir, _: Reach) -> io::Result<Watchdog> {
-        Ok(Watchdog {
-            _temporary: temporary,
-        })
+        #[cfg(unix)]
+        command.process_group(0);
+        match command.stdin(input).spawn() {
+            Ok(_) => {
+                drop(temporary.keep());
+                Ok(Watchdog {
+                    pipe: Some(pipe),
+                    _temporary: None,
+                })
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                tracing::warn!("without /bin/sh, a program can outlive a mesh that is killed");
+                Ok(Watchdog {
+                    pipe: None,
+                    _temporary: Some(temporary),
+                })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Watches the group's leader.

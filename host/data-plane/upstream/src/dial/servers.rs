@@ -218,8 +218,12 @@ impl Servers {
 
     /// Forgets what the programs have printed.
     pub fn forget_output(&self) {
+        self.processes.forget_output();
         for server in self.known.lock().values_mut() {
             server.output.clear();
+            if let Some(program) = &server.program {
+                program.0.forget_output();
+            }
             if let Some(failure) = server.failure.as_mut().filter(|_| server.program.is_some()) {
                 failure.detail = None;
             }

@@ -104,7 +104,7 @@ impl Governance {
         let context = monitor.context.clone();
         let agents_decider = review.risk_decider.clone();
         let review = Arc::new(ReviewService::open(review).await?);
-        let names = Arc::new(NameService::new(&review, &approvals));
+        let names = Arc::new(NameService::new(&review, &approvals, &monitor.upstream));
         let connections = ConnectionService {
             context: context.clone(),
             store: Arc::clone(&retention.connections),

@@ -22,6 +22,7 @@ use kgents_types::audit::{ActionType, Method};
 use kgents_types::caller::{CallerId, PrincipalKind};
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind, is_label};
+use kgents_upstream::dial::UpstreamClient;
 
 use super::agents::AgentService;
 use crate::api::{EndedAccess, Retirement};
@@ -33,16 +34,22 @@ pub struct NameService {
     handles: Arc<Handles>,
     review: Arc<ReviewService>,
     approvals: Arc<Approvals>,
+    upstream: Arc<UpstreamClient>,
     /// Held during a release, so that a second one cannot revoke the next agent's access.
     releasing: tokio::sync::Mutex<()>,
 }
 
 impl NameService {
-    pub(super) fn new(review: &Arc<ReviewService>, approvals: &Arc<Approvals>) -> Self {
+    pub(super) fn new(
+        review: &Arc<ReviewService>,
+        approvals: &Arc<Approvals>,
+        upstream: &Arc<UpstreamClient>,
+    ) -> Self {
         Self {
             handles: Arc::clone(&review.handles),
             review: Arc::clone(review),
             approvals: Arc::clone(approvals),
+            upstream: Arc::clone(upstream),
             releasing: tokio::sync::Mutex::default(),
         }
     }
@@ -352,6 +359,10 @@ impl NameService {
             // No key or token can have this name.
             return Ok(());
         };
+        // Its processes and files at local MCP servers can hold its logins there.
+        let svid = subject.as_str().to_owned();
+        let erased = self.upstream.erase_user(move |user| user == svid);
+        erased.await.map_err(unavailable)?;
         let mut active = keys.list(now_ms);
         let is_live = |status| !matches!(status, KeyStatus::Expired | KeyStatus::Revoked);
         active.retain(|key| key.subject == subject.as_str() && is_live(key.status));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use kgents_types::resources::Program;
 
-/// Begins the name of each process's temporary folder.
+/// Begins the name of each process's folder in the system's temporary folder.
 pub(super) const TEMPORARY_PREFIX: &str = "kgents-mcp-";
 
 /// Knows the layout of the mesh's own files.
@@ -53,7 +53,7 @@ pub(super) enum Coverage {
 }
 
 impl Blocked {
-    /// Blocks the paths, and what their symbolic links lead to.
+    /// Blocks the paths, and the targets of those that are symbolic links.
     pub fn new<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Self {
         let mut blocked = Vec::new();
         for path in paths {
@@ -61,8 +61,6 @@ impl Blocked {
             let link = path.parent().zip(path.file_name());
             blocked.extend(link.map(|(parent, name)| resolved(parent).join(name)));
             blocked.push(resolved(path));
-            let links = entries(path).filter(|entry| entry.is_symlink());
-            blocked.extend(links.map(|link| resolved(&link)));
         }
         blocked.sort();
         blocked.dedup();
@@ -178,9 +176,15 @@ mod tests {
         let link = |target, link| std::os::unix::fs::symlink(home.join(target), home.join(link));
         link("vault/linked", "mesh/secrets/linked").unwrap();
         link("data", "shortcut").unwrap();
+        link("files", "mesh/files").unwrap();
         let all = |names: &[&str]| names.iter().map(|name| home.join(name)).collect();
         let paths = ProgramPaths {
-            protected: all(&["data", "mesh/secrets", "mesh/policies"]),
+            protected: all(&[
+                "data",
+                "mesh/secrets",
+                "mesh/secrets/linked",
+                "mesh/policies",
+            ]),
             mesh_dir: Some(home.join("mesh")),
             given: all(&[
                 "mesh",

@@ -14,6 +14,8 @@ const EVICTION_IDLE: Duration = Duration::from_secs(60);
 pub(super) enum Owner {
     /// The caller with this SPIFFE ID, and the agents that act for that caller.
     User(String),
+    /// An agent that works on by itself after this user's request has ended.
+    FollowUp { agent: String, user: String },
     /// The session with this key, of an anonymous caller.
     Session(String),
     /// One request of an anonymous caller.
@@ -23,6 +25,27 @@ pub(super) enum Owner {
 }
 
 impl Owner {
+    /// The SPIFFE ID of the user whose data the process may have.
+    pub fn user(&self) -> Option<&str> {
+        match self {
+            Self::User(user) | Self::FollowUp { user, .. } => Some(user),
+            Self::Session(_) | Self::Request | Self::Lists => None,
+        }
+    }
+
+    /// What identifies the owner's lasting folder, if it has one.
+    pub fn folder_key(&self) -> Option<String> {
+        match self {
+            Self::FollowUp { agent, user } => Some(format!("{agent} {user}")),
+            _ => self.user().map(str::to_owned),
+        }
+    }
+
+    /// Whether later requests build on the state of the process.
+    pub const fn has_state(&self) -> bool {
+        !matches!(self, Self::Request | Self::Lists)
+    }
+
     /// Whether both count towards the same [`GROUP_MAX`].
     pub fn is_in_group_of(&self, other: &Self) -> bool {
         let is_anonymous = |owner: &Self| matches!(owner, Self::Session(_) | Self::Request);
@@ -72,6 +95,8 @@ pub(super) fn pick<'a, T>(
 pub(super) struct Occupant {
     /// Whether it is of the same server and group as the new one.
     pub is_own: bool,
+    /// See [`Owner::has_state`].
+    pub has_state: bool,
     /// How long it has been unused; `None` while it is in use.
     pub idle: Option<Duration>,
 }
@@ -86,18 +111,21 @@ pub(super) enum Room {
     Full(usize),
 }
 
-pub(super) fn room(running: &[Occupant], processes_max: usize) -> Room {
+/// Only a process that `is_for_calls` displaces one with state.
+pub(super) fn room(running: &[Occupant], processes_max: usize, is_for_calls: bool) -> Room {
     let is_group_full = running.iter().filter(|one| one.is_own).count() >= GROUP_MAX;
     if !is_group_full && running.len() < processes_max {
         return Room::Free;
     }
     let evictable = running.iter().enumerate().filter_map(|(index, one)| {
         let idle = one.idle?;
-        let is_stale = !is_group_full && idle >= EVICTION_IDLE;
-        (one.is_own || is_stale).then_some((idle, index))
+        let is_spare = !one.has_state || idle >= EVICTION_IDLE;
+        let makes_room = one.is_own || (!is_group_full && is_spare);
+        let may_go = makes_room && (is_for_calls || !one.has_state);
+        may_go.then_some((!one.has_state, idle, index))
     });
     match evictable.max() {
-        Some((_, index)) => Room::InPlaceOf(index),
+        Some((.., index)) => Room::InPlaceOf(index),
         None if is_group_full => Room::Full(GROUP_MAX),
         None => Room::Full(processes_max),
     }
@@ -139,16 +167,24 @@ mod tests {
     fn a_new_process_never_displaces_one_that_another_user_is_working_with() {
         let occupant = |is_own, seconds: Option<u64>| Occupant {
             is_own,
+            has_state: true,
             idle: seconds.map(Duration::from_secs),
         };
         let others = |seconds| [occupant(false, None), occupant(false, Some(seconds))];
-        assert_eq!(room(&others(5), 3), Room::Free);
-        assert_eq!(room(&others(59), 2), Room::Full(2));
-        assert_eq!(room(&others(60), 2), Room::InPlaceOf(1));
+        assert_eq!(room(&others(5), 3, true), Room::Free);
+        assert_eq!(room(&others(59), 2, true), Room::Full(2));
+        assert_eq!(room(&others(60), 2, true), Room::InPlaceOf(1));
+        assert_eq!(room(&others(60), 2, false), Room::Full(2));
+        let for_lists = Occupant {
+            has_state: false,
+            ..occupant(false, Some(0))
+        };
+        let both = [occupant(false, Some(600)), for_lists];
+        assert_eq!(room(&both, 2, true), Room::InPlaceOf(1));
         let mut greedy: Vec<_> = (0..GROUP_MAX).map(|_| occupant(true, None)).collect();
         greedy.extend(others(600));
-        assert_eq!(room(&greedy, 100), Room::Full(GROUP_MAX));
+        assert_eq!(room(&greedy, 100, true), Room::Full(GROUP_MAX));
         greedy.push(occupant(true, Some(0)));
-        assert_eq!(room(&greedy, 100), Room::InPlaceOf(GROUP_MAX + 2));
+        assert_eq!(room(&greedy, 100, true), Room::InPlaceOf(GROUP_MAX + 2));
     }
 }

@@ -35,6 +35,7 @@ use kgents_types::resources::Program;
 use parking_lot::Mutex;
 use process::{Process, Usage};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -54,6 +55,8 @@ pub(super) struct ProgramServer {
     pub remote: Remote,
     /// What it is told of its client.
     told: Client,
+    /// Set when the server is removed or reconfigured.
+    is_replaced: AtomicBool,
 }
 
 impl ProgramServer {
@@ -88,6 +91,7 @@ impl ProgramServer {
             remote: Remote::new(Arc::new(transport.clone())),
             transport,
             told,
+            is_replaced: AtomicBool::new(false),
         }
     }
 
@@ -97,11 +101,8 @@ impl ProgramServer {
             Owner::Lists => (Audience::ManyUsers, None),
             _ => (Audience::OneUser, client.info.clone()),
         };
-        let user = match &owner {
-            Owner::User(svid) => Some(svid.clone()),
-            _ => None,
-        };
-        let folder = user.as_deref().map(pool::folder_name);
+        let user = owner.user().map(str::to_owned);
+        let folder = owner.folder_key().as_deref().map(pool::folder_name);
         let transport = StdioTransport::new(Launch {
             name: self.name.clone(),
             program: self.program.clone(),
@@ -139,6 +140,11 @@ impl ProgramServer {
         self.output.tail()
     }
 
+    /// Forgets what the process that always runs has printed.
+    pub fn forget_output(&self) {
+        self.transport.forget_output();
+    }
+
     /// Stops all its processes. The next request starts a new one.
     pub async fn stop(&self, why: &str) {
         let of_users = self.pool.stop(|process| process.server == self.id);
@@ -163,6 +169,9 @@ pub(super) struct Registration(pub Arc<ProgramServer>);
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.0.pool.remove(|process| process.server == self.0.id);
+        let server = &self.0;
+        server.is_replaced.store(true, Ordering::SeqCst);
+        server.pool.remove(|process| process.server == server.id);
+        server.pool.changes.send_replace(());
     }
 }

@@ -35,6 +35,8 @@ pub struct ProgramSettings {
     pub idle: Duration,
     /// Holds the folders that outlast a process. Without it, programs keep nothing.
     pub folders: Option<PathBuf>,
+    /// A protected folder for their temporary files.
+    pub scratch: Option<PathBuf>,
     /// Names the mesh's own files.
     pub files: Option<Arc<dyn FilePolicy>>,
 }
@@ -45,6 +47,7 @@ impl Default for ProgramSettings {
             processes_max: PROCESSES_MAX as usize,
             idle: PROCESS_IDLE,
             folders: None,
+            scratch: None,
             files: None,
         }
     }
@@ -89,6 +92,7 @@ impl ProcessPool {
         Site {
             folder: folders.map(|(folders, name)| folders.join(server).join(name)),
             user: None,
+            scratch: self.settings.scratch.clone(),
             files: self.settings.files.clone(),
             secret_files: self.secret_files.clone(),
         }
@@ -123,6 +127,13 @@ impl ProcessPool {
         self.stop(|_| true).await;
     }
 
+    /// Forgets what the processes have printed.
+    pub fn forget_output(&self) {
+        for process in self.running.lock().iter() {
+            process.transport.forget_output();
+        }
+    }
+
     /// Frees what the processes hold for a session that has ended.
     pub fn release(&self, session: &str) {
         use kgents_mcp::Service as _;
@@ -138,7 +149,7 @@ impl ProcessPool {
         &self,
         is_hers: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> io::Result<()> {
-        self.stop(|process| matches!(&process.owner, Owner::User(user) if is_hers(user)))
+        self.stop(|process| process.owner.user().is_some_and(&is_hers))
             .await;
         let Some(folders) = self.settings.folders.clone() else {
             return Ok(());
@@ -165,11 +176,12 @@ impl Locked<'_> {
         self.running.retain(|other| !other.is_lost());
         let occupant = |other: &Arc<Process>| Occupant {
             is_own: other.server == process.server && other.owner.is_in_group_of(&process.owner),
+            has_state: other.owner.has_state(),
             idle: other.idle(),
         };
         let occupants: Vec<Occupant> = self.running.iter().map(occupant).collect();
         let processes_max = self.pool.settings.processes_max;
-        match room(&occupants, processes_max) {
+        match room(&occupants, processes_max, process.owner != Owner::Lists) {
             Room::Free => {}
             Room::InPlaceOf(index) => {
                 debug!("stopping the least recently used MCP process to make room");

@@ -69,9 +69,10 @@ impl Process {
         suspended.push_front(request_state);
     }
 
-    /// Whether it has ended, and no request is starting it again.
+    /// Whether it has ended. One that has never answered may still be started by its request.
     pub fn is_lost(&self) -> bool {
-        self.usage.lock().requests == 0 && !self.transport.is_running()
+        let is_starting = self.usage.lock().requests > 0 && !self.transport.has_answered();
+        !is_starting && !self.transport.is_running()
     }
 
     /// Stops it if it has sent nothing for `timeout`, and does not answer a ping either.

@@ -17,6 +17,9 @@ use tokio::process::Command;
 /// The file in a user's folder that names her. Her program cannot reach it.
 pub(super) const USER_FILE: &str = "user";
 
+/// A socket's path has at most 107 bytes, and Chromium adds 45 to the temporary folder.
+const SCRATCH_BYTES_MAX: usize = 55;
+
 /// Lists the files that the registered agents' credentials come from.
 pub(in crate::dial) type SecretFiles = Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>;
 
@@ -40,6 +43,8 @@ pub(in crate::dial) struct Site {
     pub folder: Option<PathBuf>,
     /// The SPIFFE ID of the user whose folder that is.
     pub user: Option<String>,
+    /// A protected folder for the temporary folders of confined processes.
+    pub scratch: Option<PathBuf>,
     pub files: Option<Arc<dyn FilePolicy>>,
     pub secret_files: Option<SecretFiles>,
 }
@@ -86,9 +91,11 @@ impl Site {
         let secret_files = self.secret_files.iter().flat_map(|list| list());
         paths.protected.extend(secret_files.chain(disks()));
         let is_confined = confinement != Confinement::None && !program.unconfined;
+        let temporary = self.temporary(is_confined, &mut paths);
+        let temporary = temporary.map_err(SpawnError::Folders)?;
         let paths = is_confined.then_some(&paths);
-        let prepared = self.prepare(program, &mut command, paths);
-        let (temporary, rules) = prepared.map_err(SpawnError::Folders)?;
+        let rules = self.prepare(program, &mut command, temporary.path(), paths);
+        let rules = rules.map_err(SpawnError::Folders)?;
         let reach = if is_confined && confinement == Confinement::FilesAndSignals {
             scope_signals_of_thread().map_err(SpawnError::Confinement)?;
             Reach::SignalScope
@@ -108,19 +115,32 @@ impl Site {
         })
     }
 
-    /// Creates the process's folders. Returns its temporary one, and its rules if it has `paths`.
+    /// Creates the process's temporary folder, where other processes cannot reach it.
+    fn temporary(&self, is_confined: bool, paths: &mut ProgramPaths) -> io::Result<TempDir> {
+        let mut builder = tempfile::Builder::new();
+        #[cfg(unix)]
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+        if let Some(scratch) = self.scratch.as_ref().filter(|_| is_confined) {
+            create_private(scratch)?;
+            if scratch.as_os_str().len() <= SCRATCH_BYTES_MAX {
+                return builder.prefix("").tempdir_in(scratch);
+            }
+            // Programs then cannot create files directly in the system's temporary folder.
+            let system = std::env::temp_dir();
+            paths.protected.push(system.join(TEMPORARY_PREFIX));
+        }
+        builder.prefix(TEMPORARY_PREFIX).tempdir()
+    }
+
+    /// Creates the process's other folders. Returns its rules if it has `paths`.
     fn prepare(
         &self,
         program: &Program,
         command: &mut Command,
+        temporary: &Path,
         paths: Option<&ProgramPaths>,
-    ) -> io::Result<(TempDir, Option<Rules>)> {
-        // Not in the data folder, where the path of a socket would be too long.
-        let mut builder = tempfile::Builder::new();
-        #[cfg(unix)]
-        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-        let temporary = builder.prefix(TEMPORARY_PREFIX).tempdir()?;
-        let own = self.folder.as_deref().unwrap_or(temporary.path());
+    ) -> io::Result<Option<Rules>> {
+        let own = self.folder.as_deref().unwrap_or(temporary);
         let (work, home) = (own.join("work"), own.join("home"));
         create_private(&work)?;
         create_private(&home)?;
@@ -131,10 +151,10 @@ impl Site {
             command.current_dir(&work);
         }
         if !program.env.contains_key("TMPDIR") {
-            command.env("TMPDIR", temporary.path());
+            command.env("TMPDIR", temporary);
         }
         let Some(paths) = paths else {
-            return Ok((temporary, None));
+            return Ok(None);
         };
         let protected = Blocked::new(&paths.protected);
         let real_home = variable(command, "HOME").map(|home| resolved(Path::new(&home)));
@@ -145,9 +165,8 @@ impl Site {
                 command.env("HOME", &home);
             }
         }
-        link_python_modules(command, paths, temporary.path(), &protected)?;
-        let rules = paths.rules(&[&work, &home, temporary.path()]);
-        Ok((temporary, Some(rules)))
+        link_python_modules(command, paths, temporary, &protected)?;
+        Ok(Some(paths.rules(&[&work, &home, temporary])))
     }
 }
 

@@ -7,20 +7,21 @@ use super::{ProgramServer, roots};
 use crate::dial::mcp_call::is_listing;
 use futures_util::stream::{self, StreamExt as _};
 use kgents_mcp::ask::{Client, Events, once};
-use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
+use kgents_mcp::exchange_adapter::REFUSED_TOOL;
 use kgents_mcp::modern::{ACKNOWLEDGED, LISTEN};
-use kgents_mcp::{Ask, Event, Fault, Service, fault};
+use kgents_mcp::{Ask, Event, Fault, Object, Service, fault};
 use kgents_ports::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A program, as one caller uses it.
 #[derive(Clone)]
 pub(in crate::dial) struct UserClient {
     server: Arc<ProgramServer>,
-    /// The SPIFFE ID of the original caller; `None` if anonymous.
-    user: Option<String>,
+    /// `None` if the original caller is anonymous.
+    user: Option<Owner>,
     is_delegated: bool,
     /// The timeout of the server's calls.
     timeout: Duration,
@@ -31,6 +32,9 @@ impl Service for UserClient {
         let server = &self.server;
         let paths = || server.pool.site(&server.name, None).paths(&server.program);
         roots::filter(&mut ask.params, || paths().served);
+        if ask.client.has_ended {
+            server.pool.release(&ask.client.session);
+        }
         if server.program.shared || ask.client.has_ended {
             return server.remote.answer(ask);
         }
@@ -41,7 +45,10 @@ impl Service for UserClient {
         };
         match process {
             Ok(process) => self.answer_in(process, ask),
-            Err(failure) => once(Err(Fault::new(fault::INTERNAL, "").because(failure))),
+            Err(failure) => once(Err(Fault {
+                is_undelivered: failure.is_undelivered,
+                ..Fault::new(fault::INTERNAL, "").because(failure)
+            })),
         }
     }
 }
@@ -51,9 +58,16 @@ impl UserClient {
         let chain = caller.and_then(Principal::chain);
         let user = chain.map(|chain| &chain.origin).or(caller);
         let user = user.filter(|user| user.is_identified());
+        let owner = |origin: &Principal| match origin.former_user() {
+            Some(user) => Owner::FollowUp {
+                agent: origin.svid().to_owned(),
+                user: user.svid().to_owned(),
+            },
+            None => Owner::User(origin.svid().to_owned()),
+        };
         Self {
             server,
-            user: user.map(|user| user.svid().to_owned()),
+            user: user.map(owner),
             is_delegated: chain.is_some(),
             timeout,
         }
@@ -61,16 +75,21 @@ impl UserClient {
 
     fn owner(&self, client: &Client) -> Owner {
         match &self.user {
-            Some(user) => Owner::User(user.clone()),
-            None if client.is_legacy => Owner::Session(client.session.clone()),
+            Some(user) => user.clone(),
+            // An agent's session serves all its anonymous callers.
+            None if client.is_legacy && !self.is_delegated => {
+                Owner::Session(client.session.clone())
+            }
             None => Owner::Request,
         }
     }
 
     /// The key under which the pool remembers the process of a client that has a session.
     fn session_key(&self, client: &Client) -> Option<(String, String)> {
-        let key = || (self.server.name.clone(), client.session.clone());
-        client.is_legacy.then(key)
+        let owner = self.owner(client);
+        // An agent's session without a chain can serve several owners.
+        let session = format!("{} {}", client.session, owner.user().unwrap_or_default());
+        (client.is_legacy && owner.has_state()).then(|| (self.server.name.clone(), session))
     }
 
     /// The caller's running process for this request.
@@ -105,8 +124,8 @@ impl UserClient {
         let key = self.session_key(&ask.client);
         let used = key.as_ref().and_then(|key| sessions.get(key));
         let is_lost = used.is_some() && used != found.as_ref().map(|process| process.id);
-        // The client would not see the error of a subscription.
-        let key = key.filter(|_| !(is_lost && ask.method == LISTEN));
+        // Only the error of a tool call reaches the model, so other requests leave it for that.
+        let key = key.filter(|_| !is_lost || ask.method == "tools/call");
         if let Some(key) = key.as_ref().filter(|_| is_lost) {
             sessions.remove(key);
             return Err(self.state_lost(ask));
@@ -125,19 +144,19 @@ impl UserClient {
     }
 
     fn state_lost(&self, ask: &Ask) -> Failure {
+        let is_resumed = ask.params.has("requestState");
         let message = format!(
-            "the call has not run, because your process of `{}` has stopped since your last call \
-             and its state is lost",
+            "the call has not {}, because your process of `{}` has stopped and its state is lost",
+            if is_resumed { "finished" } else { "run" },
             self.server.name
         );
-        let fact = match ask.method.as_str() {
-            "tools/call" => REFUSED_TOOL,
-            _ => REFUSED_ITEM,
-        };
-        Failure::new(FailureKind::Refused, message)
+        let failure = Failure::new(FailureKind::Refused, message)
             .hint("repeat the call to start a new process, after any steps that the call builds on")
-            .fact(fact, "")
-            .undelivered()
+            .fact(REFUSED_TOOL, "");
+        Failure {
+            is_undelivered: !is_resumed,
+            ..failure
+        }
     }
 
     fn answer_in(&self, process: InUse, ask: Ask) -> Events {
@@ -213,9 +232,13 @@ impl UserClient {
         until_end(events.boxed())
     }
 
-    /// Ends without a final event when the caller's process starts or stops.
+    /// Ends without a final event when the caller's process starts or stops, or the server is replaced.
     fn listen_while_unchanged(&self, ask: Ask) -> Events {
         let mut changes = self.server.pool.changes.subscribe();
+        if self.server.is_replaced.load(Ordering::SeqCst) {
+            // The client subscribes again.
+            return once(Ok(Object::default()));
+        }
         let own = self.find(&self.server.pool.lock(), &ask);
         let remote = own.as_ref().map_or(&self.server.remote, |own| &own.remote);
         let events = remote.answer(ask.clone());
@@ -230,7 +253,8 @@ impl UserClient {
         let changed = async move {
             while changes.changed().await.is_ok() {
                 let own = client.find(&client.server.pool.lock(), &ask);
-                if own.map(|own| own.id) != followed {
+                let is_replaced = client.server.is_replaced.load(Ordering::SeqCst);
+                if is_replaced || own.map(|own| own.id) != followed {
                     return;
                 }
             }
