@@ -1,5 +1,7 @@
 //! Validates an AgentCard resource and converts it to a card.
 
+use std::collections::HashSet;
+
 use kgents_types::json::clip;
 use kgents_types::resources::{
     AgentCard, Capability, CredentialList, Credentials, EnvValue, Spec, SpecSkill, secret_reference,
@@ -90,7 +92,8 @@ fn with_resource_names(mut failure: Failure) -> Failure {
 
 /// `spec.skills`, then the capabilities that are not among them.
 fn skills(spec: &Spec) -> Vec<Skill> {
-    let is_new = |one: &&Capability| spec.skills.iter().all(|skill| skill.id != one.name);
+    let ids: HashSet<&String> = spec.skills.iter().map(|skill| &skill.id).collect();
+    let is_new = |one: &&Capability| !ids.contains(&one.name);
     let short = spec
         .capabilities
         .iter()
