@@ -75,7 +75,11 @@ fn the_last_of_many_tools_or_skills_is_listed_routed_to_and_callable() {
     let client = mesh.client();
     until_routed(&client, "renew my parking permit", "city");
     until_routed(&client, "report a pothole in my street", "roads");
-    assert_eq!(count_tools(&client, "city__"), 1_000);
+    // The card is registered before the mesh has cached the server's list.
+    let listed = until("the tools", || {
+        Some(count_tools(&client, "city__")).filter(|count| *count > 0)
+    });
+    assert_eq!(listed, 1_000);
     assert_eq!(count_tools(&client, "roads__"), 300);
     assert_eq!(client.say("/", "renew my parking permit").words(), PERMIT.0);
     for (path, name, expected) in [
