@@ -188,9 +188,9 @@ fn tasks_and_conversations_stay_with_their_replica_also_after_a_restart() {
 }
 
 #[test]
-fn an_mcp_session_stays_with_its_replica() {
+fn an_mcp_session_stays_with_its_replica_and_ends_with_it() {
     for path in [Path::Card, Path::Sidecars] {
-        let fleet = Fleet::start(path, 2, "MCP", "/mcp");
+        let mut fleet = Fleet::start(path, 2, "MCP", "/mcp");
         let client = fleet
             .client()
             .with("accept", "application/json, text/event-stream");
@@ -228,6 +228,16 @@ fn an_mcp_session_stays_with_its_replica() {
                 );
             }
         }
+        let before = fleet.calls();
+        sessions[0].rpc(SERVER, "tools/call", &add);
+        let home = usize::from(fleet.calls()[0] == before[0]);
+        fleet.replicas[home].stop();
+        let before = fleet.calls();
+        until("the end of the session", || {
+            let answer = sessions[0].rpc(SERVER, "tools/call", &add);
+            (answer.status == 404).then_some(())
+        });
+        assert_eq!(fleet.calls(), before, "{path:?}");
     }
 }
 

@@ -2,10 +2,12 @@
 //! server implements [`Service`] once; [`crate::modern`] and [`crate::legacy`] adapt it to each
 //! client's revision.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 
+use crate::client_lists::ClientLists;
 use crate::fault::Fault;
 use crate::object::{Object, Raw};
 use crate::session_state::SessionState;
@@ -90,10 +92,16 @@ pub struct Client {
     /// Whether the request must run in the upstream session that the client had before a restart.
     /// If that is gone, the request fails with [`Fault::session_lost`].
     pub must_continue: bool,
+    /// The upstream sessions in which the client has left state, as digests of user and session id.
+    /// In any other session the request fails with [`Fault::session_lost`]. `None` if the client
+    /// has no session that could be ended.
+    pub upstream_sessions: Option<BTreeMap<String, String>>,
     /// Whether the client's session has ended. The request then only releases its upstream session.
     pub has_ended: bool,
     /// The state of a legacy client's session, in the process that the client talks to.
     pub state: Option<Arc<SessionState>>,
+    /// What `/mcp` remembers about the client's lists, in the same process.
+    pub lists: Option<Arc<ClientLists>>,
     /// The client's HTTP headers that are forwarded to the server.
     pub headers: Vec<(http::HeaderName, http::HeaderValue)>,
 }

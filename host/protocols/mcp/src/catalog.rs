@@ -252,7 +252,7 @@ async fn ask(service: &dyn Service, method: &str, params: Object) -> Result<Obje
 }
 
 /// Fetches all pages of a list. Rejected items and exceeded limits are added to `left_out`.
-async fn list_all(
+pub(crate) async fn list_all(
     service: &dyn Service,
     method: &str,
     name: &str,

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use crate::ask::{Ask, Event, Events, Service};
+use crate::client_lists::SessionlessLists;
 use crate::fault::{self, Fault};
 use crate::legacy::{SESSION, Serving, Sessions};
 use crate::message::{self, Id, Message};
@@ -24,6 +25,8 @@ pub struct Endpoint {
     pub guard: OriginCheck,
     /// The sessions of legacy clients.
     pub sessions: Sessions,
+    /// What `/mcp` remembers about the other clients.
+    pub lists: SessionlessLists,
     /// Set on shutdown, to end subscription streams.
     pub closing: watch::Sender<bool>,
 }
@@ -97,7 +100,8 @@ impl Endpoint {
             Ok(Message::Request { id, method, params })
                 if modern::is_modern(request.headers, &method, &params) =>
             {
-                let service = Closing {
+                let service = Sessionless {
+                    lists: to.agent.is_none().then_some((&self.lists, &to.caller)),
                     service: to.service,
                     closing: self.closing.subscribe(),
                 };
@@ -123,14 +127,19 @@ impl Endpoint {
     }
 }
 
-/// A service whose subscriptions end when the endpoint closes.
-struct Closing {
+/// Serves a client without a session. Its subscriptions end when the endpoint closes.
+struct Sessionless<'a> {
+    /// With the caller. Only `/mcp` has them.
+    lists: Option<(&'a SessionlessLists, &'a String)>,
     service: Arc<dyn Service>,
     closing: watch::Receiver<bool>,
 }
 
-impl Service for Closing {
-    fn answer(&self, ask: Ask) -> Events {
+impl Service for Sessionless<'_> {
+    fn answer(&self, mut ask: Ask) -> Events {
+        if let Some((lists, caller)) = self.lists {
+            ask.client.lists = Some(lists.of(caller, &ask.client.capabilities));
+        }
         if ask.method != modern::LISTEN {
             return self.service.answer(ask);
         }

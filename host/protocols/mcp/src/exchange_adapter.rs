@@ -15,6 +15,10 @@ use crate::object::{Object, Raw};
 
 /// The field that encodes [`Event::Opened`].
 const OPENED: &str = "opened";
+/// Names the upstream session of a result. It travels beside the result, so no client sees it.
+pub(crate) const UPSTREAM_SESSION: &str = "upstreamSession";
+/// The same field in a result, until that is encoded.
+pub(crate) const RESULT_SESSION: &str = "io.kgents/upstreamSession";
 /// In an error's `data`: the mesh's ErrorInfo.
 const ERROR: &str = "io.kgents/error";
 /// The metadata key of a failure that refuses one tool call. Its value is the tool's name.
@@ -57,8 +61,10 @@ pub fn call(ask: Ask) -> McpCall {
         is_legacy,
         lacks_standalone_stream,
         must_continue,
+        upstream_sessions,
         has_ended,
         state: _,
+        lists: _,
         headers: _,
     } = ask.client;
     let mut client = Object::default();
@@ -77,6 +83,9 @@ pub fn call(ask: Ask) -> McpCall {
         if let Some(value) = value {
             client.set(name, &value);
         }
+    }
+    if let Some(sessions) = upstream_sessions {
+        client.set("upstreamSessions", &sessions);
     }
     McpCall {
         method: ask.method,
@@ -123,7 +132,9 @@ pub fn ask(call: &McpCall) -> Ask {
             lacks_standalone_stream: client.read("hearsInCalls").unwrap_or_default(),
             must_continue: client.read("mustContinue").unwrap_or_default(),
             has_ended: client.read("hasEnded").unwrap_or_default(),
+            upstream_sessions: client.read("upstreamSessions"),
             state: None,
+            lists: None,
             headers: Vec::new(),
         },
         mirrored: call.mirrored.clone(),
@@ -139,7 +150,12 @@ pub fn piece(event: Event) -> Result<Payload, Failure> {
             piece.set("method", &method);
             piece.set("params", &params);
         }
-        Event::End(Ok(result)) => piece.set("result", &result),
+        Event::End(Ok(mut result)) => {
+            if let Some(session) = result.remove(RESULT_SESSION) {
+                piece.set(UPSTREAM_SESSION, &session);
+            }
+            piece.set("result", &result);
+        }
         Event::End(Err(fault)) => return Err(failure(fault)),
     }
     Ok(Payload::of(&piece))

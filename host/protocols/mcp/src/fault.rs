@@ -24,7 +24,7 @@ pub const HEADER_MISMATCH: i64 = -32020;
 pub const MISSING_CAPABILITY: i64 = -32021;
 /// The protocol version is not supported.
 pub const UNSUPPORTED_VERSION: i64 = -32022;
-/// The upstream server has lost the session of a resumed client. This code is specific to kgents.
+/// The upstream server has lost a client's session. This code is specific to kgents.
 pub const SESSION_LOST: i64 = -32044;
 
 /// The `error` object of a JSON-RPC response.
@@ -136,7 +136,7 @@ impl Fault {
     /// Creates the error that tells a client to start a new session.
     #[must_use]
     pub fn session_lost() -> Self {
-        let message = "the server's session was lost in a restart; start a new one";
+        let message = "the server's session is lost, with its state; start a new one";
         Self::new(SESSION_LOST, message).status(StatusCode::NOT_FOUND)
     }
 

@@ -12,7 +12,7 @@
 //! - server: [`modern`], [`legacy`], [`endpoint`];
 //! - sessions across restarts: `session_files`, `session_state`;
 //! - client: [`remote`], [`catalog`], [`item`], [`unconnected`], `backoff`;
-//! - the mesh: [`message_to_tool_call`], [`exchange_adapter`], [`mesh`].
+//! - the mesh: [`message_to_tool_call`], [`exchange_adapter`], `client_lists`, [`mesh`].
 //!
 //! Design:
 //! - The newest revision is the internal form; sessions for older peers are built on it.
@@ -24,6 +24,7 @@
 pub mod ask;
 mod backoff;
 pub mod catalog;
+mod client_lists;
 pub mod endpoint;
 pub mod exchange_adapter;
 pub mod fault;
@@ -48,6 +49,7 @@ pub mod unconnected;
 pub mod version;
 
 pub use ask::{Ask, Client, Event, Events, Service};
+pub use client_lists::{ClientLists, SessionlessLists};
 pub use endpoint::{Endpoint, Request};
 pub use fault::Fault;
 pub use object::{Object, Raw};

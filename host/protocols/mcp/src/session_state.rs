@@ -1,15 +1,24 @@
 //! The part of a client's session that survives a restart, including the servers that it has used.
 //!
 //! Invariant: a resumed session either continues its upstream sessions or ends. Its requests to a
-//! previously used server carry `Client::must_continue` until that server has responded.
+//! previously used server carry `Client::must_continue` until that server has responded. Every
+//! request also names the upstream sessions that have the client's state; see `remote::continuity`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::client_lists::ClientLists;
 use crate::object::{Object, Raw};
-use crate::session_files::SessionFile;
+use crate::session_files::{IDLE, SessionFile};
+
+/// The limit of upstream sessions that are remembered for one server, which has no more.
+const UPSTREAM_SESSIONS_MAX: usize = 1024;
+/// The size limit of an [`UpstreamSession`]'s digests, which a server could forge.
+const DIGESTS_BYTES_MAX: usize = 64;
 
 /// The content of a session's file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,6 +36,36 @@ pub(crate) struct Record {
     pub servers: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opening: Option<Opening>,
+    /// The upstream sessions that have the client's state, by server and [`UpstreamSession::user`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub upstream: BTreeMap<String, BTreeMap<String, UsedSession>>,
+}
+
+/// Names the upstream session in which a request ran.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UpstreamSession {
+    /// A digest of the client and its original caller.
+    pub user: String,
+    /// A digest of the server's session id.
+    pub id: String,
+    /// Whether an agent has it for one of its users.
+    pub is_delegated: bool,
+}
+
+/// A remembered upstream session.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct UsedSession {
+    id: String,
+    /// Set for the session of an agent's user. Like any session it ends when idle, and a user who
+    /// returns later must not end the session that the agent has for all its users.
+    expires: Option<SystemTime>,
+}
+
+impl UsedSession {
+    fn is_live(&self, now: SystemTime) -> bool {
+        self.expires.is_none_or(|expires| now < expires)
+    }
 }
 
 /// The chain in the `baggage` header of a session's `initialize`.
@@ -50,6 +89,7 @@ struct State {
     file: Option<SessionFile>,
     /// The servers that have not answered since the restart.
     unconfirmed: BTreeSet<String>,
+    lists: Arc<ClientLists>,
     has_ended: bool,
 }
 
@@ -64,6 +104,7 @@ impl SessionState {
     pub(crate) fn new(record: Record, file: Option<SessionFile>) -> Self {
         Self(Mutex::new(State {
             unconfirmed: record.servers.clone(),
+            lists: Arc::new(ClientLists::of_called(&record.servers)),
             record,
             file,
             has_ended: false,
@@ -141,6 +182,51 @@ impl SessionState {
         }
     }
 
+    /// Whether a server has answered in this session.
+    pub(crate) fn has_used(&self, server: &str) -> bool {
+        self.0.lock().record.servers.contains(server)
+    }
+
+    pub(crate) fn lists(&self) -> Arc<ClientLists> {
+        Arc::clone(&self.0.lock().lists)
+    }
+
+    /// The value of [`crate::Client::upstream_sessions`] for a request to this server.
+    pub(crate) fn upstream_sessions(&self, server: &str) -> BTreeMap<String, String> {
+        let now = SystemTime::now();
+        let state = self.0.lock();
+        let sessions = state.record.upstream.get(server).into_iter().flatten();
+        sessions
+            .filter(|(_, session)| session.is_live(now))
+            .map(|(user, session)| (user.clone(), session.id.clone()))
+            .collect()
+    }
+
+    /// Records that a request may have left state in an upstream session.
+    pub(crate) fn note_upstream(&self, server: &str, session: UpstreamSession, now: SystemTime) {
+        if session.user.len() + session.id.len() > DIGESTS_BYTES_MAX {
+            return;
+        }
+        let used = UsedSession {
+            id: session.id.clone(),
+            expires: session.is_delegated.then(|| now + IDLE),
+        };
+        let mut state = self.0.lock();
+        let sessions = state.record.upstream.entry(server.to_owned()).or_default();
+        let before = sessions.insert(session.user, used);
+        if before.is_some_and(|before| before.id == session.id) {
+            return;
+        }
+        sessions.retain(|_, session| session.is_live(now));
+        if sessions.len() > UPSTREAM_SESSIONS_MAX {
+            let by_age = |(_, used): &(_, &UsedSession)| (used.expires.is_none(), used.expires);
+            let oldest = sessions.iter().min_by_key(by_age);
+            let oldest = oldest.map(|(user, _)| user.clone());
+            oldest.and_then(|user| sessions.remove(&user));
+        }
+        state.save();
+    }
+
     /// Ends the session permanently.
     pub(crate) fn end(&self) {
         let mut state = self.0.lock();
@@ -152,5 +238,30 @@ impl SessionState {
 
     pub(crate) fn has_ended(&self) -> bool {
         self.0.lock().has_ended
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_session_of_an_agents_user_is_forgotten_when_idle() {
+        let state = SessionState::new(Record::default(), None);
+        for (user, is_delegated, at) in [
+            ("own", false, SystemTime::UNIX_EPOCH),
+            ("recent", true, SystemTime::now()),
+            ("idle", true, SystemTime::now() - IDLE),
+        ] {
+            let session = UpstreamSession {
+                user: user.to_owned(),
+                id: "1".to_owned(),
+                is_delegated,
+            };
+            state.note_upstream("db", session, at);
+        }
+        let users = state.upstream_sessions("db").into_keys();
+        assert_eq!(users.collect::<Vec<_>>(), ["own", "recent"]);
+        assert!(state.upstream_sessions("other").is_empty());
     }
 }

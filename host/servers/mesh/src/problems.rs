@@ -12,6 +12,7 @@ use kgents_config::{Card, MeshFile, folder};
 use kgents_directory::{Agent, Status};
 use kgents_exchange::Exchange;
 use kgents_identity::Issuer;
+use kgents_mcp::mesh::omissions;
 use kgents_pheromone_store::Pheromones;
 use kgents_ports::{ServerStatus, Upstream as _};
 use kgents_reflex_host::reflexes::Reflexes;
@@ -121,6 +122,7 @@ impl Inspector {
                 .agents()
                 .filter_map(|agent| self.agent_problem(agent)),
         );
+        problems.extend(directory.agents().filter_map(|agent| self.omissions(agent)));
         problems.extend(self.unknown_targets());
         problems.extend(DECIDERS.into_iter().filter_map(|(name, _)| {
             let problem = self.deciders.problem(name)?;
@@ -351,6 +353,24 @@ impl Inspector {
         problems
     }
 
+    /// Names what an agent offers and the mesh cannot pass on.
+    fn omissions(&self, agent: &Agent) -> Option<Problem> {
+        let offer = self.upstream.offer(agent).filter(|_| !agent.is_remote());
+        let mut lines = offer.as_ref().map(omissions::of_offer).unwrap_or_default();
+        let schemas = agent.card.input_schemas.iter();
+        lines.extend(schemas.filter_map(|(skill, schema)| {
+            omissions::of_skill_schema(skill, &kgents_types::Payload::of(schema))
+        }));
+        (!lines.is_empty()).then(|| {
+            let name = &agent.name;
+            let message = format!(
+                "`{name}` lists items that were skipped:\n{}",
+                lines.join("\n")
+            );
+            warning(Subject::Agents, message, "correct them in the server")
+        })
+    }
+
     fn agent_problem(&self, agent: &Agent) -> Option<Problem> {
         let name = &agent.name;
         let with_lines = |first: String, more: Vec<String>| [vec![first], more].concat().join("\n");
@@ -419,20 +439,9 @@ impl Inspector {
                 format!("`{name}` is paused"),
                 "end the pause with `kgents agents resume`",
             )
-        } else if let Some(problem) = self.health_problem(agent) {
-            return Some(problem);
-        } else if let Some(problem) = self.rejection_problem(agent) {
-            return Some(problem);
-        } else if !status.left_out.is_empty() {
-            (
-                with_lines(
-                    format!("`{name}` lists items that were skipped:"),
-                    status.left_out,
-                ),
-                "correct them in the server",
-            )
         } else {
-            return None;
+            let problem = self.health_problem(agent);
+            return problem.or_else(|| self.rejection_problem(agent));
         };
         Some(warning(Subject::Agents, message, fix))
     }

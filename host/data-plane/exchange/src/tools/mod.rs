@@ -19,6 +19,9 @@ use kgents_ports::{Annotations, Item};
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The parsed lists that are kept for one server. It has several at once if they differ by account.
 const LISTS_MAX: usize = 8;
+/// The callers whose own tools are kept for one server, and the tools of each.
+const CALLERS_MAX: usize = 1024;
+const OWN_TOOLS_MAX: usize = 1024;
 
 /// One tool of a server.
 pub struct Tool {
@@ -67,6 +70,8 @@ struct Server {
     /// The most recently used first.
     parsed: VecDeque<(Payload, Arc<Tools>)>,
     refreshed: Option<Instant>,
+    /// The tools that it listed only in a caller's own sessions, and when it last did.
+    own: HashMap<String, (Tools, Instant)>,
 }
 
 impl Server {
@@ -112,6 +117,35 @@ impl ToolCache {
         parsed.push_front((offer, Arc::clone(&tools)));
         parsed.truncate(LISTS_MAX);
         tools
+    }
+
+    /// Keeps tools that a server has listed to one caller, and not to the mesh. A list may be one of
+    /// several pages or sessions, so they are added to her earlier ones.
+    pub fn add_own(&self, server: &str, caller: &str, tools: Vec<Tool>, now: Instant) {
+        let mut servers = self.0.lock();
+        let own = &mut servers.entry(server.to_owned()).or_default().own;
+        let (mut known, _) = own.remove(caller).unwrap_or_else(|| (Tools::new(), now));
+        if own.len() >= CALLERS_MAX {
+            let oldest = own.iter().min_by_key(|(_, (_, listed))| *listed);
+            let oldest = oldest.map(|(caller, _)| caller.clone());
+            oldest.and_then(|caller| own.remove(&caller));
+        }
+        if known.len() >= OWN_TOOLS_MAX {
+            known.clear();
+        }
+        known.extend(
+            tools
+                .into_iter()
+                .map(|tool| (tool.name.clone(), Arc::new(tool))),
+        );
+        own.insert(caller.to_owned(), (known, now));
+    }
+
+    /// Returns a tool that [`Self::add_own`] has kept.
+    pub fn own(&self, server: &str, caller: &str, name: &str) -> Option<Arc<Tool>> {
+        let servers = self.0.lock();
+        let (tools, _) = servers.get(server)?.own.get(caller)?;
+        tools.get(name).cloned()
     }
 
     /// Whether the server's tools may be listed again now.

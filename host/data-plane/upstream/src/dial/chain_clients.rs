@@ -73,7 +73,7 @@ impl ChainClients {
             let prefix = hop.callers.last().map(|caller| session(caller, ""));
             let key = connected_ms.map_or_else(|| key.clone(), |at_ms| format!("{key} {at_ms}"));
             ChainClient {
-                remote: connect(&key, latest.clone()),
+                remote: connect(&key, latest.clone()).for_chain(&key),
                 connected_ms,
                 hop: latest,
                 session_prefix: prefix.unwrap_or_default(),

@@ -160,6 +160,7 @@ impl Session {
         Client {
             log_level: self.state.log_level(),
             state: Some(Arc::clone(&self.state)),
+            lists: Some(self.state.lists()),
             session: self.id.clone(),
             ..self.client.clone()
         }

@@ -10,7 +10,7 @@ use crate::object::Object;
 
 /// Limits on the servers' texts, which a model reads on every turn.
 const SERVERS_MAX: usize = 64;
-const SERVER_BYTES_MAX: usize = 8 * 1024;
+pub(super) const SERVER_BYTES_MAX: usize = 8 * 1024;
 const TOTAL_BYTES_MAX: usize = 32 * 1024;
 /// A sidecar asks the nucleus for the caller's servers, and must serve clients while that is away.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,7 +12,9 @@ use serde_json::json;
 use super::resource_watch::POLL_INTERVAL;
 use super::resources::Resource;
 use super::rights::{Agent, Rights};
-use super::{Exchange, Mesh, Passthrough, Revision, resource_watch, servers, tasks};
+use super::{
+    Exchange, Mesh, Passthrough, Revision, own_list_watch, resource_watch, servers, tasks,
+};
 use crate::ask::{Ask, Event, Events};
 use crate::fault::Fault;
 use crate::modern::ACKNOWLEDGED;
@@ -30,6 +32,19 @@ struct Filter {
     resource_subscriptions: Vec<String>,
     /// From the tasks extension. Tasks have no notifications; clients poll.
     task_ids: Vec<String>,
+}
+
+impl Filter {
+    /// The lists whose changes are wanted.
+    fn lists(&self) -> Vec<&'static str> {
+        let all = [
+            ("tools", self.tools_list_changed),
+            ("prompts", self.prompts_list_changed),
+            ("resources", self.resources_list_changed),
+        ];
+        let wanted = all.into_iter().filter(|(_, is_wanted)| *is_wanted);
+        wanted.map(|(list, _)| list).collect()
+    }
 }
 
 /// Streams an acknowledgement, then the notifications that match the filter.
@@ -53,6 +68,7 @@ pub(super) fn events(exchange: Arc<dyn Exchange>, ask: &Ask) -> Events {
         resource_watch::changes(server, agent, uris, ask.client.clone())
     });
     let watches = join_all(watches);
+    let own_lists = own_list_watch::changes(Arc::clone(&exchange), &ask.client, filter.lists());
     let listening = async move {
         // Snapshot before acknowledging, so no later change is missed.
         let listener = Listener::begin(Mesh::new(exchange), filter);
@@ -63,7 +79,9 @@ pub(super) fn events(exchange: Arc<dyn Exchange>, ask: &Ask) -> Events {
             let notifications = listener.next().await;
             Some((stream::iter(notifications), listener))
         });
-        let all = watches.into_iter().chain([local.flatten().boxed()]);
+        let all = watches
+            .into_iter()
+            .chain([local.flatten().boxed(), own_lists]);
         stream::iter([acknowledged]).chain(stream::select_all(all))
     };
     stream::once(listening).flatten().boxed()
@@ -72,14 +90,8 @@ pub(super) fn events(exchange: Arc<dyn Exchange>, ask: &Ask) -> Events {
 /// Builds the acknowledgement from the filter and the accepted upstream resources.
 fn acknowledged(filter: &Filter, upstream: impl Iterator<Item = String>) -> Event {
     let mut agreed = Object::default();
-    for (name, wanted) in [
-        ("toolsListChanged", filter.tools_list_changed),
-        ("promptsListChanged", filter.prompts_list_changed),
-        ("resourcesListChanged", filter.resources_list_changed),
-    ] {
-        if wanted {
-            agreed.set(name, &true);
-        }
+    for list in filter.lists() {
+        agreed.set(&format!("{list}ListChanged"), &true);
     }
     let local = filter.resource_subscriptions.iter().cloned();
     let watched: Vec<String> = local.chain(upstream).collect();
@@ -200,13 +212,9 @@ fn digest<T: Hash>(value: &T) -> u64 {
 
 fn notifications(filter: &Filter, before: &View, now: &View) -> Vec<Event> {
     let mut notifications = Vec::new();
-    for (what, is_wanted) in [
-        ("tools/list_changed", filter.tools_list_changed),
-        ("prompts/list_changed", filter.prompts_list_changed),
-        ("resources/list_changed", filter.resources_list_changed),
-    ] {
-        if is_wanted && before.lists != now.lists {
-            notifications.push(notification(what, &json!({})));
+    if before.lists != now.lists {
+        for list in filter.lists() {
+            notifications.push(notification(&format!("{list}/list_changed"), &json!({})));
         }
     }
     for uri in &filter.resource_subscriptions {

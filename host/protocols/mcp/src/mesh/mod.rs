@@ -4,13 +4,18 @@
 //!
 //! Reading order: this file, `rights`, `tools`, `skills`, `a2a_content`, `blocking_call`,
 //! `tasks`, `resources`, `prompts`, `servers` (all upstream servers at one endpoint),
-//! `passthrough` (a single one), `instructions`, `listen`, `resource_watch`, `tool_search`.
+//! `passthrough` (a single one), `own_lists`, `apps`, `instructions`, `listen`, `resource_watch`,
+//! `own_list_watch`, `tool_search`, `omissions`.
 
 mod a2a_content;
+mod apps;
 mod blocking_call;
 mod input_schema;
 mod instructions;
 mod listen;
+pub mod omissions;
+mod own_list_watch;
+mod own_lists;
 mod passthrough;
 mod prompts;
 mod resource_watch;
@@ -36,6 +41,7 @@ use crate::fault::{self, Fault};
 use crate::modern::LISTEN;
 use crate::object::Object;
 use crate::version;
+use own_lists::List;
 
 #[cfg(test)]
 pub(crate) use a2a_content::{AgentMessage, send_message};
@@ -168,17 +174,34 @@ impl Mesh {
         }))
     }
 
+    /// Forwards a request whose prefix has been removed; see [`servers::pass`].
+    fn forward(&self, agent: String, ask: Ask, not_found: Events) -> Events {
+        let server = Passthrough::new(Arc::clone(&self.exchange), agent.clone());
+        if let Some(lists) = ask
+            .client
+            .lists
+            .as_ref()
+            .filter(|_| ask.method == "tools/call")
+        {
+            lists.with(&agent, |known| known.calls += 1);
+        }
+        servers::pass(&server, agent, ask, not_found)
+    }
+
     async fn once(mut self, ask: Ask) -> Result<Object, Fault> {
         self = self.traced(&ask);
         match ask.method.as_str() {
-            "tools/list" => Ok(listed("tools", &all_tools(&self.rights().await?))),
+            "tools/list" => {
+                let rights = self.rights_with_own(List::Tools, &ask).await?;
+                Ok(listed("tools", &all_tools(&rights)))
+            }
             "tools/call" => self.call_tool(&ask).await,
             "resources/list" => {
-                let rights = self.rights().await?;
+                let rights = self.rights_with_own(List::Resources, &ask).await?;
                 Ok(merged_list("resources", resources::list(&rights), &rights))
             }
             "resources/templates/list" => {
-                let rights = self.rights().await?;
+                let rights = self.rights_with_own(List::Templates, &ask).await?;
                 Ok(merged_list(
                     "resourceTemplates",
                     resources::templates(),
@@ -186,11 +209,10 @@ impl Mesh {
                 ))
             }
             "resources/read" => self.read_resource(&ask).await,
-            "prompts/list" => Ok(merged_list(
-                "prompts",
-                prompts::list(),
-                &self.rights().await?,
-            )),
+            "prompts/list" => {
+                let rights = self.rights_with_own(List::Prompts, &ask).await?;
+                Ok(merged_list("prompts", prompts::list(), &rights))
+            }
             "prompts/get" => self.get_prompt(&ask).await,
             "completion/complete" => prompts::complete(&ask, &self.rights().await?),
             "tasks/get" | "tasks/update" | "tasks/cancel" => self.task(&ask).await,
@@ -250,11 +272,9 @@ impl Service for Mesh {
             | "tasks/update"
             | "tasks/cancel" => match servers::resolve(self.exchange.as_ref(), &ask) {
                 Some((agent, upstream_request)) => {
-                    let server = Passthrough::new(Arc::clone(&self.exchange), agent.clone());
-                    let not_found = ask::later(self.clone().once(ask));
-                    servers::pass(&server, agent, upstream_request, not_found)
+                    self.forward(agent, upstream_request, self.clone().unprefixed(ask))
                 }
-                None => ask::later(self.clone().once(ask)),
+                None => self.clone().unprefixed(ask),
             },
             _ => ask::later(self.clone().once(ask)),
         }

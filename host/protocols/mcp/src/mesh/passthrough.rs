@@ -2,6 +2,7 @@
 //! Each request passes unchanged, as a separate call.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
@@ -9,7 +10,7 @@ use kgents_types::{Failure, Operation, Payload, ReplyHead, Target};
 
 use super::{Answered, CallResponse, Exchange, a2a_content, agent_part, call, tasks};
 use crate::ask::{self, Ask, Event, Events, Service};
-use crate::exchange_adapter;
+use crate::exchange_adapter::{self, UPSTREAM_SESSION};
 use crate::fault::SESSION_LOST;
 use crate::header_annotations;
 use crate::modern::ACKNOWLEDGED;
@@ -49,6 +50,9 @@ impl Passthrough {
         ask.client.must_continue = state
             .as_ref()
             .is_some_and(|state| state.must_continue(&self.agent));
+        ask.client.upstream_sessions = state
+            .as_ref()
+            .map(|state| state.upstream_sessions(&self.agent));
         let operation = Operation::Mcp(exchange_adapter::call(ask));
         let mut call = call(Target::Agent(self.agent.clone()), operation);
         crate::trace::extract(&meta, &mut call);
@@ -93,10 +97,13 @@ fn note(state: &SessionState, agent: &str, piece: &Result<Payload, Failure>) {
     let error = piece.as_ref().err().map(|failure| &failure.agent_error);
     match error {
         Some(None) => {}
-        Some(Some(error)) if error.code == SESSION_LOST && state.must_continue(agent) => {
-            state.end()
-        }
+        Some(Some(error)) if error.code == SESSION_LOST && state.has_used(agent) => state.end(),
         _ => state.note_answer(agent),
+    }
+    let session = piece.as_ref().ok();
+    let session = session.and_then(|piece| piece.member(UPSTREAM_SESSION));
+    if let Some(Ok(session)) = session.map(|session| serde_json::from_slice(session.as_bytes())) {
+        state.note_upstream(agent, session, SystemTime::now());
     }
 }
 

@@ -11,8 +11,9 @@ use super::a2a_content::with_reply_meta;
 use super::rights::Rights;
 use super::skills::{agent_part, is_name, long_name, may_be_digest, name, split};
 use super::{AgentToolInfo, CallResponse, Exchange, Passthrough};
-use crate::ask::{Ask, Event, Events, META};
+use crate::ask::{Ask, Client, Event, Events, META};
 use crate::catalog::Offer;
+use crate::client_lists::ClientLists;
 use crate::exchange_adapter;
 use crate::fault;
 use crate::message::UPDATED;
@@ -21,7 +22,9 @@ use crate::object::Object;
 /// The URI prefix of upstream resources.
 const UPSTREAM_PREFIX: &str = "kgents+";
 /// The URI scheme of an MCP App's page. Hosts render only this scheme, so the prefix goes after it.
-const UI: &str = "ui://";
+pub(super) const UI: &str = "ui://";
+/// Where `_meta` has an app's page in the extension's earlier form, and in OpenAI's Apps SDK.
+pub(super) const PAGE_FIELDS: [&str; 2] = ["ui/resourceUri", "openai/outputTemplate"];
 
 /// Lists the items of one kind from all servers that the caller may invoke, with prefixed names.
 pub(super) fn list(rights: &Rights, kind: &str) -> Vec<Object> {
@@ -74,8 +77,7 @@ fn with_app_page(mut item: Object, agent: &str) -> Object {
     if is_renamed {
         meta.set("ui", &ui);
     }
-    // The extension's earlier form, and that of OpenAI's Apps SDK.
-    for member in ["ui/resourceUri", "openai/outputTemplate"] {
+    for member in PAGE_FIELDS {
         is_renamed |= rename(&mut meta, member);
     }
     if is_renamed {
@@ -103,7 +105,8 @@ pub(super) fn resolve(exchange: &dyn Exchange, ask: &Ask) -> Option<(String, Ask
                 reference.set("uri", &original);
                 agent
             } else {
-                let (agent, original) = of_name(exchange, "prompts", &reference.text("name")?)?;
+                let name = reference.text("name")?;
+                let (agent, original) = of_name(exchange, &ask.client, "prompts", &name)?;
                 reference.set("name", &original);
                 agent
             };
@@ -121,7 +124,8 @@ pub(super) fn resolve(exchange: &dyn Exchange, ask: &Ask) -> Option<(String, Ask
             } else {
                 "prompts"
             };
-            let (agent, original) = of_name(exchange, kind, &ask.params.text("name")?)?;
+            let name = ask.params.text("name")?;
+            let (agent, original) = of_name(exchange, &ask.client, kind, &name)?;
             ask.params.set("name", &original);
             agent
         }
@@ -145,7 +149,12 @@ fn of_task(exchange: &dyn Exchange, id: &str) -> Option<(String, String)> {
 }
 
 /// Resolves a tool or prompt name to its server and upstream name.
-fn of_name(exchange: &dyn Exchange, kind: &str, given: &str) -> Option<(String, String)> {
+fn of_name(
+    exchange: &dyn Exchange,
+    client: &Client,
+    kind: &str,
+    given: &str,
+) -> Option<(String, String)> {
     let (part, original) = split(given)?;
     let known = exchange.agents(agent_part(part)).into_iter();
     let servers: Vec<AgentToolInfo> = known.filter(|known| known.is_server).collect();
@@ -169,7 +178,10 @@ fn of_name(exchange: &dyn Exchange, kind: &str, given: &str) -> Option<(String, 
             _ => (offer.prompts, &[][..]),
         };
         let names = items.iter().filter_map(|item| item.text("name"));
-        let mut names = names.chain(on_card.iter().cloned());
+        let own =
+            |lists: &ClientLists| lists.with(&server.name, |known| known.names.get(kind).cloned());
+        let own = client.lists.as_deref().and_then(own).unwrap_or_default();
+        let mut names = names.chain(on_card.iter().cloned()).chain(own);
         let original = names.find(|original| is_name(given, &server.name, original))?;
         Some((server.name.clone(), original))
     });
@@ -285,7 +297,7 @@ fn prefix_uri(mut item: Object, agent: &str) -> Object {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ask::{Client, Service, TASKS};
+    use crate::ask::{Service, TASKS};
     use crate::fault::Fault;
     use crate::mesh::{Answered, Mesh};
     use futures_util::future::BoxFuture;

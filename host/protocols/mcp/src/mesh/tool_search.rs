@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::a2a_content::tool_error;
 use super::input_schema::schema;
+use super::own_lists::List;
 use super::rights::Rights;
 use super::tool_words::{named_in, parameter_words};
 use super::tools::arguments;
@@ -137,7 +138,8 @@ impl ToolSearch {
             Ok(parsed) => parsed,
             Err(fault) => return Ok(tool_error(&fault.message)),
         };
-        let rights = self.mesh.traced(&ask).rights().await?;
+        let mesh = self.mesh.traced(&ask);
+        let rights = mesh.rights_with_own(List::Tools, &ask).await?;
         let tools = all_tools(&rights);
         let names: Vec<String> = tools
             .iter()

@@ -205,6 +205,10 @@ fn any_json() -> Value {
     kinds.into()
 }
 
+pub(super) fn is_builtin(name: &str) -> bool {
+    TOOLS.iter().any(|tool| tool.name == name)
+}
+
 /// Lists the built-in tools that the caller may use.
 pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
     let usable = TOOLS.iter().filter(|tool| (tool.is_allowed)(rights));
@@ -234,7 +238,7 @@ impl Mesh {
             Some(hint) => Fault::params(format!("unknown tool `{name}` ({hint})")),
             None => Fault::params(format!("unknown tool `{name}`")),
         };
-        let is_builtin = TOOLS.iter().any(|tool| tool.name == name);
+        let is_builtin = is_builtin(&name);
         let parsed = if is_builtin {
             builtin_call(&name, ask)
         } else {

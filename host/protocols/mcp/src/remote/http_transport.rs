@@ -48,6 +48,11 @@ pub fn reporting_keep_alives(mut events: Events, report: Arc<dyn Fn() + Send + S
     .boxed()
 }
 
+/// Reports that the server is still working on the response that is being polled.
+pub(super) fn report_keep_alive() {
+    let _ = ON_KEEP_ALIVE.try_with(|report| report());
+}
+
 /// An HTTP client bound to one URL.
 pub trait Http: Send + Sync {
     /// Sends a request and resolves when the response head arrives.
@@ -252,7 +257,7 @@ async fn next(
                 // Keep-alives on a notification stream do not show that a request is making
                 // progress.
                 if reader.id.is_some() && reader.decoder.keep_alives() > keep_alives {
-                    let _ = ON_KEEP_ALIVE.try_with(|report| report());
+                    report_keep_alive();
                 }
             }
             _ => match reader.resume().await {

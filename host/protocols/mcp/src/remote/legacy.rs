@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use futures_util::stream::{self, StreamExt};
+use http::StatusCode;
 use serde_json::json;
 use tokio::time::Instant;
 use tracing::debug;
@@ -14,7 +15,7 @@ use super::pending_request::{
     ACKNOWLEDGED, INPUT_KEY, PendingRequest, RequestSubject, Work, WorkKind, events,
 };
 use super::session::{Session, key, owner};
-use super::{Outgoing, Received, Server, ended_early, modern, outcome};
+use super::{Outgoing, Received, Server, continuity, ended_early, modern, outcome, task_call};
 use crate::ask::{Ask, Client, Events, META, SERVER_INFO, name_member, once};
 use crate::fault::Fault;
 use crate::message::{self, Message};
@@ -45,6 +46,7 @@ pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
 /// Returns the session for this client's request, opening one if needed.
 async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault> {
     let session = pooled_session(server, &server.in_session(client)).await?;
+    continuity::check(server, client, &session)?;
     let has_own_session = !client.session.is_empty() && !client.session.ends_with('/');
     if server.wire.is_shared() && has_own_session {
         // The pool also lists the shared session under each client that has used it.
@@ -207,7 +209,7 @@ pub(super) async fn send_one_way(
 
 /// Sends a request in a session, for a client or for the mesh. With `hears_in_calls`, the result
 /// also includes messages from the standalone stream.
-async fn request(
+pub(super) async fn request(
     server: &Server,
     session: &Arc<Session>,
     method: &str,
@@ -237,8 +239,11 @@ async fn request(
         headers,
         // A server asks for input only on requests with a named target.
         caller: client
-            .filter(|_| name_member(method).is_some())
+            .filter(|_| name_member(method).is_some() || method == task_call::RESULT)
             .map(|client| owner(client).to_owned()),
+        capabilities: client
+            .map(|client| client.capabilities.clone())
+            .unwrap_or_default(),
         ends: false,
     };
     let sending = server.wire.send(out);
@@ -256,28 +261,37 @@ async fn request(
     Ok((sent?, pending))
 }
 
-async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
+async fn begin(server: &Arc<Server>, ask: &Ask) -> Result<Work, Fault> {
     let mut params = ask.params.clone();
     for name in MODERN_PARAMS {
         params.remove(name);
     }
-    // If the server lost the session, retry once in a new one.
+    // The mesh declares no tasks of 2025-11-25, and so must ignore a request for one.
+    params.remove("task");
+    // If the server lost the session, retry once in a new one, unless the client had state in it.
     for is_last in [false, true] {
         let session = session(server, &ask.client).await;
         let session = session.map_err(Fault::undelivered)?;
         let sent = async {
             set_level(server, &session, &ask.client).await?;
-            request(
-                server,
-                &session,
-                &ask.method,
-                params.clone(),
-                Some(&ask.client),
-            )
-            .await
+            let mut params = params.clone();
+            let is_task = task_call::is_needed(server, &session, ask).await;
+            if is_task {
+                params.set("task", &Object::default());
+            }
+            let sending = request(server, &session, &ask.method, params, Some(&ask.client));
+            let (mut received, mut pending) = sending.await?;
+            if is_task {
+                // A task is cancelled by `tasks/cancel` alone.
+                pending.id = None;
+                received.messages =
+                    task_call::until_result(server, &session, &ask.client, received.messages);
+            }
+            let is_gone = is_gone(server, &ask.client, &session, received.status).await;
+            Ok::<_, Fault>((received, pending, is_gone))
         };
         match sent.await {
-            Ok((received, pending)) if is_last || !session.is_gone(received.status) => {
+            Ok((received, pending, is_gone)) if is_last || !is_gone => {
                 return Ok(Work {
                     session,
                     messages: server.lists.recording_changes(received.messages),
@@ -292,6 +306,24 @@ async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
         }
     }
     Err(ended_early())
+}
+
+/// Whether the server has lost a session. The status may also be about the one request, so a
+/// session whose loss would end the client's is given up only if it refuses a ping too.
+async fn is_gone(
+    server: &Server,
+    client: &Client,
+    session: &Arc<Session>,
+    status: StatusCode,
+) -> bool {
+    if !session.is_gone(status) || client.upstream_sessions.is_none() {
+        return session.is_gone(status);
+    }
+    let ping = request(server, session, "ping", Object::default(), Some(client));
+    ping.await.is_ok_and(|(received, mut pending)| {
+        pending.id = None;
+        session.is_gone(received.status)
+    })
 }
 
 /// Returns how long to delay a response so that earlier log messages arrive first.
@@ -337,7 +369,7 @@ async fn set_level(server: &Server, session: &Arc<Session>, client: &Client) -> 
 }
 
 /// Sends an internal request and waits for its response.
-async fn answered(
+pub(super) async fn answered(
     server: &Server,
     session: &Arc<Session>,
     method: &str,
@@ -412,8 +444,8 @@ async fn discover(server: &Server, client: &Client) -> Result<Object, Fault> {
 
 /// Opens a session's notification stream and subscribes to the requested resources.
 async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
-    let (session, notifications) = stream_of(server, &ask.client).await?;
     let mut requested = ask.params.object("notifications");
+    let (session, notifications) = stream_of(server, &ask.client, &requested).await?;
     let uris: Vec<String> = requested.read("resourceSubscriptions").unwrap_or_default();
     let mut watched = Vec::new();
     for uri in uris {
@@ -451,7 +483,11 @@ async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
     })
 }
 
-async fn stream_of(server: &Server, client: &Client) -> Result<(Arc<Session>, Messages), Fault> {
+async fn stream_of(
+    server: &Server,
+    client: &Client,
+    filter: &Object,
+) -> Result<(Arc<Session>, Messages), Fault> {
     // A session has only one such stream, so a per-request session cannot be used.
     for is_last in [false, true] {
         let session = if server.keeps_session(client) {
@@ -460,19 +496,21 @@ async fn stream_of(server: &Server, client: &Client) -> Result<(Arc<Session>, Me
             open_session(server, client).await?
         };
         let opened = if client.lacks_standalone_stream && client.is_legacy && session.has_id() {
-            notification_stream::updates(server, &session).await
+            notification_stream::updates(server, &session, filter).await
         } else {
             notification_stream::whole(server, &session).await
         };
         match opened {
-            Ok((status, notifications)) if is_last || !session.is_gone(status) => {
-                return Ok((session, notifications));
+            Ok((status, notifications)) => {
+                if is_last || !is_gone(server, client, &session, status).await {
+                    return Ok((session, notifications));
+                }
             }
             Err(fault) if is_last || !fault.is_unsent() => return Err(fault),
-            _ => server
-                .sessions
-                .forget(&key(&server.in_session(client)), &session),
+            Err(_) => {}
         }
+        let key = key(&server.in_session(client));
+        server.sessions.forget(&key, &session);
     }
     Err(ended_early())
 }

@@ -3,8 +3,9 @@
 //! call is suspended until it is repeated with the answers.
 //!
 //! Reading order: this file, `http_transport`, `modern`, `legacy`, `pending_request`,
-//! `notification_stream`, `list_changes`, `session`, `delegated`.
+//! `notification_stream`, `list_changes`, `session`, `delegated`, `continuity`, `task_call`.
 
+mod continuity;
 mod delegated;
 mod http_transport;
 mod legacy;
@@ -13,6 +14,7 @@ mod modern;
 mod notification_stream;
 mod pending_request;
 mod session;
+mod task_call;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -33,6 +35,7 @@ use crate::message::{Id, Message};
 use crate::object::Object;
 use crate::session_files::SessionFiles;
 
+pub(crate) use continuity::digest;
 pub use http_transport::{Http, HttpWire, Sending, reporting_keep_alives};
 
 /// The timeout for era detection and for messages that expect no response.
@@ -48,6 +51,16 @@ pub trait Wire: Send + Sync {
     /// Whether all clients share one session. If so, the transport attributes server requests by
     /// [`Outgoing::caller`].
     fn is_shared(&self) -> bool {
+        false
+    }
+
+    /// The client that the one session of a shared transport is opened for.
+    fn shared_client(&self) -> Client {
+        Client::with_elicitation()
+    }
+
+    /// Whether all clients of a shared transport act for one user, who then gets the server's logs.
+    fn has_one_user(&self) -> bool {
         false
     }
 
@@ -75,6 +88,8 @@ pub struct Outgoing {
     pub ends: bool,
     /// The caller, for requests during which the server may ask for input.
     pub caller: Option<String>,
+    /// What that caller's client can do.
+    pub capabilities: Object,
 }
 
 /// A server's reply.
@@ -148,6 +163,16 @@ impl Remote {
         }))
     }
 
+    /// Creates a client for another process of the same program, whose era need not be probed.
+    #[must_use]
+    pub fn of_same_program(&self, wire: Arc<dyn Wire>) -> Self {
+        let remote = Self::new(wire);
+        if let (Ok(known), Ok(mut era)) = (self.0.era.try_lock(), remote.0.era.try_lock()) {
+            era.clone_from(&known);
+        }
+        remote
+    }
+
     /// Whether discovery found that the server works only with sessions.
     #[must_use]
     pub fn needs_session(&self) -> bool {
@@ -197,7 +222,12 @@ impl Service for Remote {
                     }
                 }
                 Ok(Era::Legacy) => {
-                    if is_shared {
+                    if server.wire.has_one_user() {
+                        // A stream that only watches resources takes no requests or logs.
+                        let lacks_stream = std::mem::take(&mut ask.client.lacks_standalone_stream);
+                        ask.client.is_legacy &=
+                            !(lacks_stream && ask.method == crate::modern::LISTEN);
+                    } else if is_shared {
                         // Keep only what routes input requests; the rest belongs to the shared session.
                         ask.client = Client {
                             capabilities: ask.client.capabilities,
@@ -234,7 +264,7 @@ impl Server {
         if !self.is_slow.load(Ordering::SeqCst) {
             return Ok(era);
         }
-        match legacy::pooled_session(self, &Client::with_elicitation()).await {
+        match legacy::pooled_session(self, &self.wire.shared_client()).await {
             Ok(_) => Ok(era),
             Err(_) => self.era().await,
         }
@@ -291,7 +321,7 @@ impl Server {
     /// Returns the client description to open a session with.
     fn in_session<'a>(&self, client: &'a Client) -> Cow<'a, Client> {
         if self.wire.is_shared() {
-            Cow::Owned(Client::with_elicitation())
+            Cow::Owned(self.wire.shared_client())
         } else {
             Cow::Borrowed(client)
         }

@@ -97,8 +97,7 @@ fn outgoing(id: Id, ask: Ask) -> Outgoing {
         body: Some(message::request(Some(&id), &method, &params)),
         id: Some(id),
         headers,
-        caller: None,
-        ends: false,
+        ..Outgoing::default()
     }
 }
 

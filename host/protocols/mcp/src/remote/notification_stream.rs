@@ -45,6 +45,8 @@ pub(super) struct NotificationStream {
     calls: Arc<Calls>,
     /// Subscribers that receive resource updates instead of the calls.
     watchers: Arc<Calls>,
+    /// Subscribers that receive only list changes. Each gets all of them.
+    list_watchers: Arc<Calls>,
 }
 
 /// Registers a receiver for future messages.
@@ -57,11 +59,13 @@ fn subscribe(calls: &Calls) -> Messages {
     subscribe.map(Ok).boxed()
 }
 
-/// Streams only resource updates, for a client whose calls receive the other messages. The status
-/// shows whether the server still knows the session.
+/// Streams only resource updates, or only list changes if the subscription's `filter` has no
+/// resources. The client's calls receive the other messages. The status shows whether the server
+/// still knows the session.
 pub(super) async fn updates(
     server: &Server,
     session: &Session,
+    filter: &Object,
 ) -> Result<(StatusCode, Messages), Fault> {
     let id = server.id()?;
     let ping = server.wire.send(Outgoing {
@@ -71,7 +75,12 @@ pub(super) async fn updates(
         ..Outgoing::default()
     });
     let status = ping.await?.status;
-    let updates = subscribe(&session.standalone.watchers);
+    let uris: Vec<String> = filter.read("resourceSubscriptions").unwrap_or_default();
+    let updates = subscribe(if uris.is_empty() {
+        &session.standalone.list_watchers
+    } else {
+        &session.standalone.watchers
+    });
     open(server, session).await;
     Ok((status, updates))
 }
@@ -164,6 +173,7 @@ async fn open(server: &Server, session: &Session) {
         messages,
         calls,
         watchers,
+        Arc::clone(&session.standalone.list_watchers),
         server.lists.clone(),
         wire,
         headers,
@@ -184,12 +194,18 @@ async fn read(
     mut messages: Messages,
     calls: Arc<Calls>,
     watchers: Arc<Calls>,
+    list_watchers: Arc<Calls>,
     lists: ListChanges,
     wire: Arc<dyn Wire>,
     headers: HeaderMap,
 ) {
     while let Some(Ok(message)) = messages.next().await {
-        lists.note(&message);
+        if lists.note(&message) {
+            for watcher in list_watchers.lock().iter() {
+                // A subscriber with a full queue has changes to read anyway.
+                let _ = watcher.try_send(message.clone());
+            }
+        }
         let unwatched = match &message {
             Message::Notification { method, .. } if method == UPDATED => {
                 deliver(&watchers, message).await
@@ -204,6 +220,7 @@ async fn read(
     }
     // Closing the channels makes subscribers resubscribe.
     watchers.lock().clear();
+    list_watchers.lock().clear();
 }
 
 fn is_for_calls(message: &Message) -> bool {

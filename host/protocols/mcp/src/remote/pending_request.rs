@@ -8,8 +8,9 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use super::legacy::send_one_way;
 use super::list_changes::flag;
 use super::session::{INPUT_TIMEOUT, Session};
-use super::{Outgoing, Server, Wire, ended_early, send_detached};
+use super::{Outgoing, Server, Wire, continuity, ended_early, send_detached, task_call};
 use crate::ask::{Client, Event, Events, INPUT_REQUIRED, RESULT_TYPE, name_member};
+use crate::exchange_adapter::RESULT_SESSION;
 use crate::fault::{self, Fault};
 use crate::message::UPDATED;
 use crate::message::{self, Id, Message};
@@ -151,7 +152,13 @@ pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events 
                     if let WorkKind::Answer(pending) = &mut work.what {
                         pending.id = None;
                         if pending.about.method == "tools/list" {
-                            outcome = outcome.map(callable);
+                            outcome =
+                                outcome.map(|list| task_call::as_ordinary(&work.session, list));
+                        }
+                        if let (Ok(result), Some(_)) = (&mut outcome, &pending.about.name)
+                            && let Some(name) = continuity::name(&server, &client, &work.session)
+                        {
+                            result.set(RESULT_SESSION, &name);
                         }
                         if !server.keeps_session(&client) {
                             server.sessions.return_to_pool(&client, &work.session);
@@ -167,7 +174,8 @@ pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events 
                 }
                 Some(Ok(Message::Request { id, method, params })) => {
                     // Since 2026-07-28, a subscription stream carries no requests.
-                    let can_be_asked = matches!(work.what, WorkKind::Answer(_)) || client.is_legacy;
+                    let can_be_asked = matches!(work.what, WorkKind::Answer(_))
+                        || (client.is_legacy && !client.lacks_standalone_stream);
                     match input_request(&client, can_be_asked, &method, params) {
                         Ok(request) => work.input_request = Some((id, request)),
                         Err(outcome) => {
@@ -205,6 +213,8 @@ pub(super) fn input_request(
         "elicitation/create" => "elicitation",
         "sampling/createMessage" => "sampling",
         "roots/list" => "roots",
+        // The client runs one of the requests above as a task.
+        "tasks/get" | "tasks/result" | "tasks/cancel" | "tasks/list" => "tasks",
         other => return Err(Err(Fault::method(other))),
     };
     if !can_be_asked || !client.capabilities.has(needed) {
@@ -245,39 +255,10 @@ fn input_required(server: &Arc<Server>, client: &Client, work: Work) -> Result<O
     Ok(result)
 }
 
-/// Removes tools that run only as 2025-11-25 tasks, which are not supported.
-fn callable(mut listed: Object) -> Object {
-    let is_task = |tool: &Raw| {
-        let tool: Object = serde_json::from_str(tool.get()).unwrap_or_default();
-        tool.object("execution").text("taskSupport").as_deref() == Some("required")
-    };
-    let mut tools: Vec<Raw> = listed.read("tools").unwrap_or_default();
-    if tools.extract_if(.., |tool| is_task(tool)).count() > 0 {
-        listed.set("tools", &tools);
-    }
-    listed
-}
-
 /// Maps a missing resource to its modern error code.
 fn to_modern_fault(mut fault: Fault) -> Fault {
     if fault.code == fault::RESOURCE_NOT_FOUND {
         fault.code = fault::INVALID_PARAMS;
     }
     fault
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn a_tool_that_runs_only_as_a_task_is_not_listed() {
-        let tool = |support: &str| json!({ "execution": { "taskSupport": support } });
-        let listed = Object::of(&json!({ "tools": [tool("required"), tool("optional")] }));
-        assert_eq!(
-            callable(listed).read("tools"),
-            Some(json!([tool("optional")]))
-        );
-    }
 }

@@ -5,8 +5,8 @@
 //! caller; see `delegated`.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -19,6 +19,7 @@ use tracing::debug;
 use super::delegated::{self, Index};
 use super::notification_stream::NotificationStream;
 use super::pending_request::{RequestSubject, Work};
+use super::task_call::TaskTools;
 use super::{Outgoing, Wire};
 use crate::ask::Client;
 use crate::header_params;
@@ -50,6 +51,7 @@ pub(super) struct Session {
     pub level: tokio::sync::Mutex<Option<String>>,
     /// The standalone notification stream.
     pub standalone: NotificationStream,
+    pub task_tools: TaskTools,
     pub opened_at: Instant,
     has_ended: AtomicBool,
     file: Mutex<Option<SessionFile>>,
@@ -77,6 +79,7 @@ impl Session {
             initialize_result,
             level: tokio::sync::Mutex::default(),
             standalone: NotificationStream::default(),
+            task_tools: TaskTools::default(),
             opened_at: Instant::now(),
             has_ended: AtomicBool::new(false),
             file: Mutex::default(),
@@ -87,6 +90,11 @@ impl Session {
     /// Whether the server assigned a session id.
     pub const fn has_id(&self) -> bool {
         self.id.is_some()
+    }
+
+    /// The id that the server assigned.
+    pub fn id(&self) -> Option<&str> {
+        self.id.as_ref()?.to_str().ok()
     }
 
     /// Returns the HTTP headers for a request in this session.
@@ -180,6 +188,8 @@ pub(super) struct Sessions {
     spare: Mutex<Vec<(String, Arc<Session>, Instant)>>,
     waiting: Mutex<HashMap<String, Waiting>>,
     pub files: Option<SessionFiles>,
+    /// See [`super::Remote::for_chain`].
+    pub chain: OnceLock<String>,
 }
 
 /// A suspended request and its client.
@@ -199,8 +209,7 @@ impl Sessions {
 
     /// Saves the upstream session of a [`Client::session`], if the server gave it an id.
     pub fn save(&self, client: &str, session: &Session) {
-        let id = session.id.as_ref().and_then(|id| id.to_str().ok());
-        if let Some((files, id)) = self.files.as_ref().zip(id) {
+        if let Some((files, id)) = self.files.as_ref().zip(session.id()) {
             *session.file.lock() = files.file(client).save(&Record {
                 id: id.to_owned(),
                 initialize_result: session.initialize_result.clone(),

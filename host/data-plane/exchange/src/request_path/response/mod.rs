@@ -59,9 +59,9 @@ impl Interaction {
             if let Some(field) = list
                 && let Some(result) = payload.member("result")
             {
-                let result = exchange
-                    .items()
-                    .filter_list(principal, server, field, &result)?;
+                let items = exchange.items();
+                items.note_own_tools(principal, server, &result);
+                let result = items.filter_list(principal, server, field, &result)?;
                 payload = payload.amended(&[("result", Some(result))]);
             }
             // The server could show callers other instructions than it showed the mesh.

@@ -120,7 +120,25 @@ impl Items<'_> {
     fn tool(&self, principal: &Principal, server: &Agent, name: &str) -> Option<Arc<Tool>> {
         let offer = self.upstream.offer_for(server, principal);
         let offer = offer.or_else(|| self.upstream.offer(server))?;
-        self.parsed(server, offer).get(name).cloned()
+        let own = || self.cache.own(&server.name, principal.svid(), name);
+        let shared = self.parsed(server, offer).get(name).cloned();
+        // A pinned server has only the tools that were approved.
+        shared.or_else(|| own().filter(|_| !server.card.is_pinned()))
+    }
+
+    /// Notes the tools in a caller's `tools/list` result that the mesh's own list lacks, so that
+    /// policies can judge her calls of them.
+    pub(crate) fn note_own_tools(&self, principal: &Principal, server: &Agent, result: &Payload) {
+        let known = self.tools_for(principal, server);
+        let listed = result.member("tools").map(|tools| tools.elements());
+        let listed = listed.into_iter().flatten().filter_map(Tool::parse);
+        let own: Vec<Tool> = listed
+            .filter(|tool| !known.contains_key(&tool.name))
+            .collect();
+        if !own.is_empty() {
+            self.cache
+                .add_own(&server.name, principal.svid(), own, Instant::now());
+        }
     }
 
     /// Lists a server's tools again, since the wanted one may be new.
