@@ -237,9 +237,8 @@ pub(super) async fn request(
         body: Some(message::request(Some(&id), method, &params)),
         id: Some(id),
         headers,
-        // A server asks for input only on requests with a named target.
         caller: client
-            .filter(|_| name_member(method).is_some() || method == task_call::RESULT)
+            .filter(|_| may_need_input(method))
             .map(|client| owner(client).to_owned()),
         capabilities: client
             .map(|client| client.capabilities.clone())
@@ -259,6 +258,16 @@ pub(super) async fn request(
         pending.id = None;
     }
     Ok((sent?, pending))
+}
+
+/// A server asks for input only on requests with a named target. A task asks while its result is
+/// awaited, and a poll at the same time must not get the question.
+fn may_need_input(method: &str) -> bool {
+    if method.starts_with("tasks/") {
+        method == task_call::RESULT
+    } else {
+        name_member(method).is_some()
+    }
 }
 
 async fn begin(server: &Arc<Server>, ask: &Ask) -> Result<Work, Fault> {
