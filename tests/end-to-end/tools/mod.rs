@@ -18,6 +18,7 @@ mod server;
 mod sessions;
 mod shown_decisions;
 mod skill_schemas;
+mod skills_extension;
 mod waiting;
 
 use kgents_tests::http::Request;

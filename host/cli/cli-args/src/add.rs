@@ -14,7 +14,7 @@ const START_TIMEOUT: &str = "3m";
 /// `kgents agents add`
 #[derive(Debug, Args)]
 pub struct AddArgs {
-    /// An agent's base URL or card URL, a card file, or an MCP client's configuration file;
+    /// An agent's base URL or card URL, a card file, an AI Catalog, or an MCP client's configuration file;
     /// with --mcp, a server URL or a program for the mesh to start
     #[arg(value_name = "URL|FILE|PROGRAM")]
     pub source: Source,

@@ -23,7 +23,9 @@ pub fn files(json: &str) -> Vec<PathBuf> {
 /// Also fills in its [`secret_reference`]s. One whose file is unreadable stays, and so the mesh skips
 /// this card and loads the others.
 pub fn placed(json: String, dir: &Path) -> String {
-    let json = with_references_replaced(&json, |file| content(&dir.join(file))).unwrap_or(json);
+    let is_inside = |file: &str| !Path::new(file).iter().any(|part| part == "..");
+    let read = |file: &str| is_inside(file).then(|| content(&dir.join(file))).flatten();
+    let json = with_references_replaced(&json, read).unwrap_or(json);
     let card = serde_json::from_str::<AgentCard>(&json).ok();
     let has_paths = |card: &AgentCard| {
         card.spec.credentials.is_some()
@@ -142,6 +144,8 @@ mod tests {
         kgents_atomic_file::update(&file, b"http://a.example/?key=1\r\n").unwrap();
         let card = parse(placed(json.clone(), dir.path())).unwrap();
         assert_eq!(card.interfaces[0].url, "http://a.example/?key=1");
+        let outside = json.replace("secrets/url", "secrets/../secrets/url");
+        assert!(parse(placed(outside, dir.path())).is_err());
         assert!(parse(json).is_err());
     }
 

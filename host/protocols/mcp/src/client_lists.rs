@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use kgents_types::caller::{CallerRef, PrincipalKind};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -16,7 +17,11 @@ const CLIENTS_MAX: usize = 4096;
 
 /// One client's dealings with the servers behind `/mcp`.
 #[derive(Debug, Default)]
-pub struct ClientLists(Mutex<BTreeMap<String, ServerLists>>);
+pub struct ClientLists {
+    servers: Mutex<BTreeMap<String, ServerLists>>,
+    /// Whether the client may ask for several users, as an agent does.
+    pub(crate) is_shared: bool,
+}
 
 /// One client's dealings with one server.
 #[derive(Debug, Default)]
@@ -29,14 +34,23 @@ pub(crate) struct ServerLists {
     pub names: HashMap<&'static str, Vec<String>>,
     /// Tools that arrived too late for their request, with the mesh's revision at that time.
     pub late: Option<(u64, Vec<Object>)>,
+    /// Whether a late list of tools is still being read.
+    pub is_reading: bool,
     /// How often `late` has changed.
     pub late_changes: u64,
 }
 
 impl ClientLists {
-    /// The lists of a client that has called these servers.
-    pub(crate) fn of_called<'a>(servers: impl IntoIterator<Item = &'a String>) -> Self {
-        let lists = Self::default();
+    /// The lists of a client that has called these servers. `caller` is its SPIFFE ID.
+    pub(crate) fn of_called<'a>(
+        caller: &str,
+        servers: impl IntoIterator<Item = &'a String>,
+    ) -> Self {
+        let kind = CallerRef::of(caller).map(CallerRef::kind);
+        let lists = Self {
+            servers: Mutex::default(),
+            is_shared: kind != Some(PrincipalKind::User),
+        };
         for server in servers {
             lists.with(server, |known| known.calls = 1);
         }
@@ -45,12 +59,12 @@ impl ClientLists {
 
     /// Reads or changes what is known about one server.
     pub(crate) fn with<T>(&self, server: &str, access: impl FnOnce(&mut ServerLists) -> T) -> T {
-        access(self.0.lock().entry(server.to_owned()).or_default())
+        access(self.servers.lock().entry(server.to_owned()).or_default())
     }
 
     /// The number of calls to each server that has been called.
     pub(crate) fn calls(&self) -> BTreeMap<String, u64> {
-        let servers = self.0.lock();
+        let servers = self.servers.lock();
         let called = servers.iter().filter(|(_, known)| known.calls > 0);
         called
             .map(|(name, known)| (name.clone(), known.calls))
@@ -59,7 +73,11 @@ impl ClientLists {
 
     /// Grows with each change of a server's late tools.
     pub(crate) fn late_changes(&self) -> u64 {
-        self.0.lock().values().map(|known| known.late_changes).sum()
+        self.servers
+            .lock()
+            .values()
+            .map(|known| known.late_changes)
+            .sum()
     }
 }
 
@@ -83,7 +101,8 @@ impl SessionlessLists {
                 oldest.and_then(|key| all.remove(&key));
             }
         }
-        let (lists, used) = all.entry(key).or_insert_with(|| (Arc::default(), now));
+        let new = || (Arc::new(ClientLists::of_called(caller, [])), now);
+        let (lists, used) = all.entry(key).or_insert_with(new);
         *used = now;
         Arc::clone(lists)
     }

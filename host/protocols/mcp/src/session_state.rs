@@ -104,7 +104,7 @@ impl SessionState {
     pub(crate) fn new(record: Record, file: Option<SessionFile>) -> Self {
         Self(Mutex::new(State {
             unconfirmed: record.servers.clone(),
-            lists: Arc::new(ClientLists::of_called(&record.servers)),
+            lists: Arc::new(ClientLists::of_called(&record.owner, &record.servers)),
             record,
             file,
             has_ended: false,

@@ -27,6 +27,7 @@ use kgents_config::{Config, MeshFile, folder};
 
 struct Folder {
     dir: PathBuf,
+    data_dir: PathBuf,
     mesh: MeshFile,
     reloader: Arc<Reloader>,
     reflex_loader: Arc<ReflexLoader>,
@@ -35,6 +36,10 @@ struct Folder {
 impl MeshFolder for Folder {
     fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    fn temp_dir(&self) -> PathBuf {
+        kgents_config::paths::private_temp_dir(&self.data_dir)
     }
 
     fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, FolderError> {
@@ -162,6 +167,7 @@ pub fn mesh_folder(
     Some(Arc::new(Folder {
         mesh: folder::read_mesh(&reloader.rules_dir).unwrap_or_default(),
         dir,
+        data_dir: config.data_dir.clone(),
         reloader: Arc::clone(reloader),
         reflex_loader: Arc::clone(reflex_loader),
     }))

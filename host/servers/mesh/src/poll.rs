@@ -6,6 +6,7 @@ use kgents_config::files::text_of;
 use kgents_config::folder::{self, AGENTS, BUDGETS, PHEROMONES, POLICIES, REFLEXES, ROUTING};
 use kgents_config::walk::{files_below, has_extension};
 use kgents_reflex_host::reflexes::CallHold;
+use kgents_types::resources::secret_reference::ADDED_VALUES;
 use parking_lot::Mutex;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
@@ -66,6 +67,8 @@ pub fn fingerprint(dir: &Path) -> u64 {
             .filter(|file| has_extension(file, folder::endings(subfolder)));
         files.extend(read.map(|file| Path::new(subfolder).join(file)));
     }
+    let added = files_below(&dir.join(ADDED_VALUES), |_| true).unwrap_or_default();
+    files.extend(added.iter().map(|file| Path::new(ADDED_VALUES).join(file)));
     files.extend(replacements(dir));
     let mut hasher = DefaultHasher::new();
     for file in files {

@@ -28,12 +28,12 @@ pub struct SecretFolder {
 
 impl SecretFolder {
     /// Chooses `AGENT`, or else `AGENT.2` and so on. An agent that is added again gets the same paths,
-    /// and so keeps its access.
-    pub fn choose(mesh_dir: &Path, agent: &str) -> Self {
+    /// and so keeps its access. `card` is the text of the new card, which may name a file of its own.
+    pub fn choose(mesh_dir: &Path, agent: &str, card: &str) -> Self {
         let references = References::read(mesh_dir);
         let mut name = format!("{ADDED_VALUES}/{agent}");
         for number in 2.. {
-            if !references.may_use(&name) {
+            if !references.may_use(&name) && !card.contains(&format!("{name}/")) {
                 break;
             }
             name = format!("{ADDED_VALUES}/{agent}.{number}");
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     fn added(dir: &Path, file: &str, value: &str) -> SecretFolder {
-        let mut folder = SecretFolder::choose(dir, "a");
+        let mut folder = SecretFolder::choose(dir, "a", "");
         folder.write(&[(file.into(), value.into())]).unwrap();
         folder
     }
@@ -186,6 +186,13 @@ mod tests {
         assert_eq!(["OLD", "NEW"].map(read), [None, Some("new".into())]);
         again.undo().unwrap();
         assert_eq!(["OLD", "NEW"].map(read), [Some("old".into()), None]);
+    }
+
+    #[test]
+    fn a_file_that_the_new_card_names_is_not_replaced() {
+        let card = "bearerFile: /mesh/secrets/agents/a/token";
+        let folder = SecretFolder::choose(mesh_folder().path(), "a", card);
+        assert_eq!(folder.name, "secrets/agents/a.2");
     }
 
     #[test]

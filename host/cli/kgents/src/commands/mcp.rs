@@ -4,8 +4,8 @@
 
 mod startup;
 
-use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -105,8 +105,8 @@ struct StdioProxy<'a> {
     initialize_request: RefCell<Bytes>,
     /// Held while a lost session is replaced, so that concurrent requests share the new one.
     reinitializing: Mutex<()>,
-    /// Whether the latest attempt found no mesh.
-    is_waiting: Cell<bool>,
+    /// The ids of the requests that wait for the mesh to start.
+    waiting: RefCell<HashSet<String>>,
     /// By tool name, the input schemas that mirror arguments into HTTP headers.
     tool_schemas: RefCell<HashMap<String, Object>>,
     out: Mutex<Stdout>,
@@ -120,7 +120,7 @@ impl<'a> StdioProxy<'a> {
             session: RefCell::default(),
             initialize_request: RefCell::default(),
             reinitializing: Mutex::default(),
-            is_waiting: Cell::default(),
+            waiting: RefCell::default(),
             tool_schemas: RefCell::default(),
             out: Mutex::new(tokio::io::stdout()),
         }
@@ -179,11 +179,13 @@ impl<'a> StdioProxy<'a> {
                     all.push(forwarding);
                 }
                 Ok(Message::Notification { method, params }) => {
-                    let closes = self.session.borrow().is_none() || self.is_waiting.get();
-                    if method == "notifications/cancelled" && closes {
+                    let id = params.get("requestId").map(|id| id.get());
+                    let was_waiting = || id.is_some_and(|id| self.waiting.borrow_mut().remove(id));
+                    if method == "notifications/cancelled"
+                        && (was_waiting() || self.session.borrow().is_none())
+                    {
                         // Without a session, a request is cancelled by closing its connection. One
                         // that waits for the mesh must not be sent later.
-                        let id = params.get("requestId").map(|id| id.get());
                         id.and_then(|id| cancellations.remove(id));
                         continue;
                     }
@@ -243,21 +245,29 @@ impl<'a> StdioProxy<'a> {
         body: &Bytes,
     ) -> Result<Response<Body>, ConnectError> {
         let deadline = Instant::now() + startup::TIMEOUT;
+        let mut is_announced = false;
         loop {
             let headers = self.with_session(headers.clone());
             let response = self.send(Method::POST, headers, body.clone()).await;
             let outcome = response.as_ref().map(Response::status);
             if !startup::should_retry(outcome, body) || Instant::now() >= deadline {
-                self.is_waiting.set(false);
                 return response;
             }
-            if !self.is_waiting.replace(true) {
+            if !std::mem::replace(&mut is_announced, true) {
                 let why = outcome.map_or_else(|error| error_chain(error), |got| got.to_string());
                 let seconds = startup::TIMEOUT.as_secs();
                 let note = format!("waiting up to {seconds} s for the mesh to start: {why}");
                 self.context.output.note(&note);
             }
+            let id = match Message::read(body) {
+                Ok(Message::Request { id, .. }) => Some(id.as_str().to_owned()),
+                _ => None,
+            };
+            self.waiting.borrow_mut().extend(id.clone());
             tokio::time::sleep(startup::RETRY_DELAY).await;
+            if let Some(id) = id {
+                self.waiting.borrow_mut().remove(&id);
+            }
         }
     }
 

@@ -130,7 +130,7 @@ fn try_out(handles: &Handles, target: &Target, review: &mut Review) -> Result<()
     let checks: &mut Vec<Check> = &mut review.checks;
     let [old, old_tests] = split(target.kind, review.before.as_deref());
     let [new, new_tests] = split(target.kind, review.after.as_deref());
-    let trial = tempfile::tempdir()?;
+    let trial = tempfile::tempdir_in(folder.temp_dir())?;
     copy_subfolder(folder.dir(), trial.path(), target).map_err(Error::CopyFolder)?;
     put(trial.path(), target, review.after.as_deref())?;
     let policies = load(handles, trial.path(), target);

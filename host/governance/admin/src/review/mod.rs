@@ -50,6 +50,9 @@ pub trait MeshFolder: Send + Sync {
     /// Returns the folder's path.
     fn dir(&self) -> &Path;
 
+    /// Returns the folder in which to make temporary copies of its files.
+    fn temp_dir(&self) -> std::path::PathBuf;
+
     /// Compiles a reflex and runs its examples. Returns which of `others` it passes.
     fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, FolderError>;
 

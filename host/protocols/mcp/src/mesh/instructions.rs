@@ -24,11 +24,11 @@ const UNAVAILABLE: &str =
 impl Mesh {
     /// Answers `server/discover`. `own` is the mesh's text.
     pub(super) async fn discover(self, ask: Ask, own: &str) -> Result<Object, Fault> {
-        let servers = match tokio::time::timeout(TIMEOUT, self.traced(&ask).rights()).await {
-            Ok(Ok(rights)) => of_servers(&rights),
-            Ok(Err(_)) | Err(_) => UNAVAILABLE.to_owned(),
-        };
-        Ok(discovered(&format!("{own}{servers}")))
+        let rights = tokio::time::timeout(TIMEOUT, self.traced(&ask).rights()).await;
+        let rights = rights.ok().and_then(Result::ok);
+        let servers = rights.as_ref().map_or(UNAVAILABLE.to_owned(), of_servers);
+        let skills = rights.as_ref().and_then(super::skills_extension::settings);
+        Ok(discovered(&format!("{own}{servers}"), skills))
     }
 }
 
@@ -40,6 +40,7 @@ fn of_server(server: &Agent) -> Option<(&str, String)> {
         &offer.prompts,
         &offer.resources,
         &offer.resource_templates,
+        &offer.agent_skills,
     ];
     let mut text = offer.about.text("instructions")?;
     text.retain(|c| !c.is_control() || c == '\n' || c == '\t');

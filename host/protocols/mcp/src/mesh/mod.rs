@@ -24,6 +24,7 @@ mod rights;
 mod servers;
 mod skill_schema;
 mod skills;
+mod skills_extension;
 mod tasks;
 mod tool_search;
 mod tool_words;
@@ -209,6 +210,10 @@ impl Mesh {
                 ))
             }
             "resources/read" => self.read_resource(&ask).await,
+            "skills/list" => Ok(listed(
+                "skills",
+                &skills_extension::list(&self.rights().await?),
+            )),
             "prompts/list" => {
                 let rights = self.rights_with_own(List::Prompts, &ask).await?;
                 Ok(merged_list("prompts", prompts::list(), &rights))
@@ -258,6 +263,7 @@ impl Service for Mesh {
     fn answer(&self, ask: Ask) -> Events {
         match ask.method.as_str() {
             "server/discover" => ask::later(self.clone().discover(ask, INSTRUCTIONS)),
+            "skills/get" | "resources/directory/read" => self.read_skill_or_directory(ask),
             LISTEN => listen::events(Arc::clone(&self.exchange), &ask),
             method
                 if method.starts_with("tasks/") && !tasks::client_supports_tasks(&ask.client) =>
@@ -291,7 +297,12 @@ fn all_tools(rights: &Rights) -> Vec<Object> {
     tools.chain(servers::list(rights, "tools")).collect()
 }
 
-fn discovered(instructions: &str) -> Object {
+/// `skills` has the settings of the Skills extension, if it is declared.
+fn discovered(instructions: &str, skills: Option<serde_json::Value>) -> Object {
+    let mut extensions = Object::of(&json!({ TASKS: {} }));
+    if let Some(settings) = skills {
+        extensions.set(crate::catalog::SKILLS, &settings);
+    }
     let mut result = Object::of(&json!({
         "supportedVersions": version::supported(),
         "capabilities": {
@@ -299,7 +310,7 @@ fn discovered(instructions: &str) -> Object {
             "resources": { "listChanged": true, "subscribe": true },
             "prompts": { "listChanged": true },
             "completions": {},
-            "extensions": { TASKS: {} },
+            "extensions": extensions,
         },
         "instructions": instructions,
         "ttlMs": LIST_TTL_MS,

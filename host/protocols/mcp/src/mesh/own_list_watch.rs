@@ -156,7 +156,12 @@ impl Watch {
         };
         let end = stream::iter([Heard::End(server.to_owned())]);
         let server = Passthrough::new(Arc::clone(&self.exchange), server.to_owned());
-        server.answer(ask).flat_map(changes).chain(end).boxed()
+        server
+            .incidental()
+            .answer(ask)
+            .flat_map(changes)
+            .chain(end)
+            .boxed()
     }
 }
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use futures_util::stream::StreamExt;
 use tokio::time::timeout;
 use tracing::debug;
@@ -109,7 +109,8 @@ impl Mesh {
         let reads = rights.agents.iter_mut().filter_map(|agent| {
             let reader = Reader {
                 client: asking(agent, list, &ask.client, lists)?,
-                server: Passthrough::new(Arc::clone(&self.exchange), agent.name.clone()),
+                server: Passthrough::new(Arc::clone(&self.exchange), agent.name.clone())
+                    .incidental(),
                 name: agent.name.clone(),
                 lists: Arc::clone(lists),
                 list,
@@ -117,7 +118,7 @@ impl Mesh {
             };
             Some(reader.replace(list.items(agent.offer.as_mut()?)))
         });
-        try_join_all(reads.collect::<Vec<_>>()).await?;
+        join_all(reads.collect::<Vec<_>>()).await;
         Ok(rights)
     }
 }
@@ -156,40 +157,52 @@ impl Reader {
         catalog::list_all(&self, method, field, &mut Vec::new()).await
     }
 
-    /// Replaces the mesh's `items` by the client's. Fails only if the client's session has ended.
-    async fn replace(self, items: &mut Vec<Object>) -> Result<(), Fault> {
+    /// Replaces the mesh's `items` by the client's.
+    async fn replace(self, items: &mut Vec<Object>) {
         let server = &self.name;
+        let is_tools = self.list == List::Tools;
+        if is_tools && self.lists.with(server, |known| known.is_reading) {
+            return self.use_late(items);
+        }
         let mut reading = Box::pin(self.clone().read());
         match timeout(WAIT, &mut reading).await {
             Ok(Ok(own)) => {
                 self.remember(items, &own);
                 *items = own;
             }
-            Ok(Err(fault)) if self.client.state.iter().any(|state| state.has_ended()) => {
-                return Err(fault);
+            Ok(Err(fault)) => {
+                debug!(server, fault.code, "cannot read a client's own list");
+                // The next list asks again.
+                self.lists.with(server, |known| known.same_at = None);
             }
-            Ok(Err(fault)) => debug!(server, fault.code, "cannot read a client's own list"),
-            Err(_) if self.list != List::Tools => debug!(server, "a client's own list is late"),
+            Err(_) if !is_tools => debug!(server, "a client's own list is late"),
             Err(_) => {
                 debug!(server, "a client's own list of tools is late");
                 let shared = items.clone();
-                let late = self.lists.with(server, |known| known.late.clone());
-                if let Some((_, own)) = late.filter(|(found, _)| *found == self.found) {
-                    *items = own;
-                }
+                self.use_late(items);
                 let served = items.clone();
+                self.lists.with(server, |known| known.is_reading = true);
                 tokio::spawn(async move {
                     if let Ok(Ok(own)) = timeout(LATE_WAIT, reading).await {
-                        self.remember(&shared, &own);
-                        self.keep_late(&served, own);
+                        let is_new = self.remember(&shared, &own);
+                        self.keep_late(&served, own, is_new);
                     }
+                    self.lists
+                        .with(&self.name, |known| known.is_reading = false);
                 });
             }
         }
-        Ok(())
     }
 
-    fn remember(&self, shared: &[Object], own: &[Object]) {
+    fn use_late(&self, items: &mut Vec<Object>) {
+        let late = self.lists.with(&self.name, |known| known.late.clone());
+        if let Some((_, own)) = late.filter(|(found, _)| *found == self.found) {
+            *items = own;
+        }
+    }
+
+    /// Returns whether the client's own names have changed.
+    fn remember(&self, shared: &[Object], own: &[Object]) -> bool {
         let (_, field, _) = self.list.names();
         self.lists.with(&self.name, |known| {
             if self.list == List::Tools {
@@ -198,13 +211,19 @@ impl Reader {
             }
             let differing = own.iter().filter(|_| shared != own);
             let names = differing.filter_map(|item| item.text("name"));
-            known.names.insert(field, names.collect());
-        });
+            let names: Vec<String> = names.collect();
+            known.names.insert(field, names.clone()).unwrap_or_default() != names
+        })
     }
 
     /// Keeps late tools for the next request, and has the client notified if it got others.
-    fn keep_late(&self, served: &[Object], own: Vec<Object>) {
+    fn keep_late(&self, served: &[Object], own: Vec<Object>, is_new: bool) {
         self.lists.with(&self.name, |known| {
+            // The next request of such a client may be for another user.
+            if self.lists.is_shared {
+                known.late_changes += u64::from(is_new);
+                return;
+            }
             known.late_changes += u64::from(served != own);
             known.late = Some((self.found, own));
         });
@@ -275,6 +294,25 @@ mod tests {
             assert!(format!("{listed:?}").contains(expected), "{listed:?}");
             sleep(LATE_WAIT).await;
             assert_eq!(lists.late_changes(), 1, "the client is notified once");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_agent_never_gets_the_late_tools_of_an_earlier_request() {
+        let lists = ClientLists::of_called("spiffe://mesh.local/agents/planner", []);
+        let ask = Ask {
+            method: "tools/list".to_owned(),
+            client: Client {
+                capabilities: Object::of(&json!({ "sampling": {} })),
+                lists: Some(Arc::new(lists)),
+                ..Client::default()
+            },
+            ..Ask::default()
+        };
+        for _ in 0..2 {
+            let listed = Mesh::new(Arc::new(Slow)).answer(ask.clone()).next().await;
+            assert!(format!("{listed:?}").contains("slow__shared"), "{listed:?}");
+            sleep(LATE_WAIT).await;
         }
     }
 }

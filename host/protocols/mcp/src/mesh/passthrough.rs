@@ -29,13 +29,27 @@ const LISTS: [(&str, &str); 3] = [
 pub struct Passthrough {
     exchange: Arc<dyn Exchange>,
     agent: String,
+    /// Whether the client has not asked for this server, so that its session must not end over it.
+    is_incidental: bool,
 }
 
 impl Passthrough {
     /// Creates a proxy for the server named `agent`.
     #[must_use]
     pub fn new(exchange: Arc<dyn Exchange>, agent: String) -> Self {
-        Self { exchange, agent }
+        Self {
+            exchange,
+            agent,
+            is_incidental: false,
+        }
+    }
+
+    /// The same proxy, for requests that the mesh makes in a client's session by itself.
+    pub(super) fn incidental(self) -> Self {
+        Self {
+            is_incidental: true,
+            ..self
+        }
     }
 
     /// Returns a counter that changes whenever a denied caller may have gained access.
@@ -61,11 +75,12 @@ impl Passthrough {
             return running;
         };
         let agent = self.agent.clone();
+        let is_incidental = self.is_incidental;
         Box::pin(async move {
             let CallResponse { head, body } = running.await;
             let pieces = body
                 .pieces()
-                .inspect(move |piece| note(&state, &agent, piece));
+                .inspect(move |piece| note(&state, &agent, piece, is_incidental));
             let body = Answered::Events(pieces.boxed());
             CallResponse { head, body }
         })
@@ -93,10 +108,11 @@ impl Passthrough {
 
 /// Records that the server has answered in a client's session, or ends the session if the server
 /// lost its own. The mesh's refusals and transport failures say nothing about either.
-fn note(state: &SessionState, agent: &str, piece: &Result<Payload, Failure>) {
+fn note(state: &SessionState, agent: &str, piece: &Result<Payload, Failure>, is_incidental: bool) {
     let error = piece.as_ref().err().map(|failure| &failure.agent_error);
     match error {
         Some(None) => {}
+        Some(Some(error)) if error.code == SESSION_LOST && is_incidental => {}
         Some(Some(error)) if error.code == SESSION_LOST && state.has_used(agent) => state.end(),
         _ => state.note_answer(agent),
     }

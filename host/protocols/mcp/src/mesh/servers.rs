@@ -287,7 +287,7 @@ fn prefix_block(block: Object, agent: &str) -> Object {
     block
 }
 
-fn prefix_uri(mut item: Object, agent: &str) -> Object {
+pub(super) fn prefix_uri(mut item: Object, agent: &str) -> Object {
     if let Some(original) = item.text("uri") {
         item.set("uri", &uri(agent, &original));
     }

@@ -507,7 +507,7 @@ async fn stream_of(
         let opened = if client.lacks_standalone_stream && client.is_legacy && session.has_id() {
             notification_stream::updates(server, &session, filter).await
         } else {
-            notification_stream::whole(server, &session).await
+            notification_stream::whole(server, &session, client).await
         };
         match opened {
             Ok((status, notifications)) => {

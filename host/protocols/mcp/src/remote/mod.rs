@@ -88,7 +88,7 @@ pub struct Outgoing {
     pub ends: bool,
     /// The caller, for requests during which the server may ask for input.
     pub caller: Option<String>,
-    /// What that caller's client can do.
+    /// What the client of that call, or of a notification stream, can do.
     pub capabilities: Object,
 }
 

@@ -89,9 +89,13 @@ pub(super) async fn updates(
 pub(super) async fn whole(
     server: &Server,
     session: &Session,
+    client: &Client,
 ) -> Result<(StatusCode, Messages), Fault> {
+    // Only a legacy client takes requests on its stream.
+    let capabilities = client.is_legacy.then(|| client.capabilities.clone());
     let received = server.wire.send(Outgoing {
         headers: session.headers(),
+        capabilities: capabilities.unwrap_or_default(),
         ..Outgoing::default()
     });
     let Received {

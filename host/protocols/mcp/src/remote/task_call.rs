@@ -83,8 +83,10 @@ pub(super) async fn is_needed(server: &Server, session: &Arc<Session>, ask: &Ask
             break;
         };
         match as_ordinary(session, page).text("nextCursor") {
-            Some(cursor) => params.set("cursor", &cursor),
-            None => break,
+            Some(cursor) if params.text("cursor").as_ref() != Some(&cursor) => {
+                params.set("cursor", &cursor);
+            }
+            _ => break,
         }
     }
     known().unwrap_or_default()

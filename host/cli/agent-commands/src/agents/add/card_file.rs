@@ -24,6 +24,8 @@ use kgents_config::exposure::{FIX, Folders};
 use kgents_config::folder::{AGENTS, POLICIES, readable_policies};
 use kgents_config::templates;
 
+/// The mesh looks for new servers once a second.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the mesh may take to notice a file.
 const RELOAD_TIMEOUT: Duration = Duration::from_millis(RELOAD_TIMEOUT_MS);
 
@@ -89,7 +91,8 @@ async fn add_as_given(
         let why = format!("an agent named `{name}` already exists");
         return Err(usage_error(why).hint("remove it first, or choose another name"));
     }
-    let mut secrets = SecretFolder::choose(folder, name);
+    let text = serde_json::json!(card).to_string();
+    let mut secrets = SecretFolder::choose(folder, name, &text);
     let mut card = card.clone();
     let values = secret_values::take(&mut card.spec, expanded, &secrets.name);
     let written = secrets
@@ -146,7 +149,7 @@ fn undo_secrets(secrets: &SecretFolder, mut failure: Failure) -> Failure {
     failure
 }
 
-/// Replicas share cards through their database, and no secrets.
+/// Replicas share card files through their database, and no secret files.
 fn replica_warning(secrets: &SecretFolder, context: &Context) -> Option<String> {
     let has_database = || {
         let state = kgents_cli_base::state::open(&context.data_dir);
@@ -245,6 +248,22 @@ async fn wait_for_tools(
     let lines: Vec<String> = std::iter::once(why).chain(output).collect();
     let failure = Failure::new(Exit::Failed, "MCP_START", lines.join("\n  "));
     Err(failure.hint("nothing was added; fix the cause and try again"))
+}
+
+/// Waits a little until `/mcp` lists the tools of a server that was registered through the API. Only
+/// a local mesh tells that.
+pub async fn wait_until_listed(name: &str, context: &Context) -> Result<(), Failure> {
+    let mesh = context.mesh()?;
+    let deadline = Instant::now() + LISTING_TIMEOUT;
+    while let Ok(status) = server_status(&mesh, name).await
+        && status.tools.is_none()
+        && status.error.is_none()
+        && !status.awaits_login
+        && Instant::now() < deadline
+    {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// An entry of the admin listener's `/problems`.

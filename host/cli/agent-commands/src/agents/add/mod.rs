@@ -138,6 +138,9 @@ async fn add(
             let mesh = context.mesh()?;
             let registering = mesh.call_route(RegisterAgent.route(), "", &registration);
             let mut registered: Registered = registering.await?;
+            if registration.mcp.is_some() {
+                card_file::wait_until_listed(&registered.name, context).await?;
+            }
             let unused =
                 "--timeout only limits the start of a program; for calls, pass --call-timeout";
             registered

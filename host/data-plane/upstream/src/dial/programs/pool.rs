@@ -21,6 +21,8 @@ use tracing::debug;
 pub const PROCESSES_MAX: u32 = 128;
 /// Longer than a person's usual pause in a conversation.
 pub const PROCESS_IDLE: Duration = Duration::from_secs(30 * 60);
+/// A process for lists has no state, and clients list mostly when they connect.
+const LISTS_IDLE: Duration = Duration::from_secs(5 * 60);
 /// How often each process is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most sessions whose process is remembered.
@@ -59,6 +61,8 @@ pub(in crate::dial) struct ProcessPool {
     running: Mutex<Vec<Arc<Process>>>,
     /// The id of the process in which a session has made calls, by server name and session key.
     pub(super) sessions: Cache<(String, String), u64>,
+    /// The ids of the sessions that have sent a server anything, with the server's name.
+    pub(super) known_sessions: Cache<(String, String), ()>,
     /// Notified when a process is added or removed.
     pub(super) changes: watch::Sender<()>,
     next_id: AtomicU64,
@@ -77,6 +81,7 @@ impl ProcessPool {
             secret_files,
             running: Mutex::default(),
             sessions: Cache::new(SESSIONS_MAX),
+            known_sessions: Cache::new(SESSIONS_MAX),
             changes: watch::Sender::default(),
             next_id: AtomicU64::new(0),
         })
@@ -209,6 +214,7 @@ async fn supervise(pool: Weak<ProcessPool>, process: Weak<Process>, timeout: Dur
         process.stop_if_hung(timeout).await;
         let idle_max = match process.owner {
             Owner::Request => Duration::ZERO,
+            Owner::Lists => pool.settings.idle.min(LISTS_IDLE),
             _ => pool.settings.idle,
         };
         let is_over = |one: &Process| one.is_lost() || one.idle() >= Some(idle_max);

@@ -38,6 +38,9 @@ impl Service for UserClient {
         if server.program.shared || ask.client.has_ended {
             return server.remote.answer(ask);
         }
+        if !self.continues(&mut ask.client) {
+            return once(Err(Fault::session_lost()));
+        }
         let process = match (is_listing(&ask), ask.method.as_str()) {
             (true, LISTEN) => return self.clone().follow(ask),
             (true, _) => return self.list(ask),
@@ -90,6 +93,23 @@ impl UserClient {
         // An agent's session without a chain can serve several owners.
         let session = format!("{} {}", client.session, owner.user().unwrap_or_default());
         (client.is_legacy && owner.has_state()).then(|| (self.server.name.clone(), session))
+    }
+
+    /// Notes a client's session. False if it has used the server only before the mesh's restart.
+    fn continues(&self, client: &mut Client) -> bool {
+        let must_continue = std::mem::take(&mut client.must_continue);
+        if !client.is_legacy {
+            return true;
+        }
+        // The id is the same for all users of an agent's session.
+        let id = client.session.rsplit('/').next().unwrap_or_default();
+        let key = (self.server.name.clone(), id.to_owned());
+        let known = &self.server.pool.known_sessions;
+        let continues = !must_continue || known.get(&key).is_some();
+        if continues {
+            known.insert(key, ());
+        }
+        continues
     }
 
     /// The caller's running process for this request.

@@ -120,7 +120,9 @@ impl Items<'_> {
     fn tool(&self, principal: &Principal, server: &Agent, name: &str) -> Option<Arc<Tool>> {
         let offer = self.upstream.offer_for(server, principal);
         let offer = offer.or_else(|| self.upstream.offer(server))?;
-        let own = || self.cache.own(&server.name, principal.svid(), name);
+        // An agent may list its tools before any user calls it.
+        let listed_to = |caller: &Principal| self.cache.own(&server.name, caller.svid(), name);
+        let own = || listed_to(principal.origin()).or_else(|| listed_to(principal));
         let shared = self.parsed(server, offer).get(name).cloned();
         // A pinned server has only the tools that were approved.
         shared.or_else(|| own().filter(|_| !server.card.is_pinned()))
@@ -137,7 +139,7 @@ impl Items<'_> {
             .collect();
         if !own.is_empty() {
             self.cache
-                .add_own(&server.name, principal.svid(), own, Instant::now());
+                .add_own(&server.name, principal.origin().svid(), own, Instant::now());
         }
     }
 
