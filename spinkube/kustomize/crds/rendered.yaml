@@ -515,7 +515,7 @@ spec:
                     type: array
                   cwd:
                     description: Its working directory, relative to the mesh folder;
-                      by default the mesh folder.
+                      by default each user's own folder.
                     nullable: true
                     type: string
                   env:
@@ -523,9 +523,17 @@ spec:
                       description: The value of an environment variable.
                       x-kubernetes-preserve-unknown-fields: true
                     description: |-
-                      Its environment variables. It inherits only PATH, HOME, LANG, TMPDIR, SYSTEMROOT and TZ
-                      from the mesh.
+                      Its environment variables. It inherits only PATH, HOME, LANG, SYSTEMROOT and TZ from the
+                      mesh.
                     type: object
+                  shared:
+                    description: Whether all users share one process. Only for a server
+                      that keeps no state.
+                    type: boolean
+                  unconfined:
+                    description: Whether it runs without Landlock, and so can reach
+                      the mesh's own files.
+                    type: boolean
                 required:
                 - command
                 type: object
