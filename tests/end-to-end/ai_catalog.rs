@@ -94,7 +94,7 @@ fn the_catalog_has_what_its_caller_may_list_and_only_the_meshs_urls() {
 #[test]
 fn one_mesh_adds_and_calls_the_agents_in_the_catalog_of_another() {
     let (publisher, _agent, _server) = publisher();
-    let mesh = Mesh::with(setup("", &[]));
+    let mesh = Mesh::start();
     let url = format!("{}{PATH}", publisher.url());
     let refused = mesh.cli(&["agents", "add", &url]).ended(1);
     assert_has(refused.stderr, "--bearer-file");

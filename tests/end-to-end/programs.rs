@@ -3,7 +3,7 @@
 
 mod confinement;
 mod official;
-mod shell;
+pub mod shell;
 mod users;
 
 use kgents_tests::process::has;
@@ -154,6 +154,18 @@ fn a_program_that_does_not_start_is_not_added_and_its_stderr_is_shown() {
         assert!(added.stderr.contains(cause), "{added:?}");
         assert!(!mesh.dir().join("agents/dead.yaml").exists());
         mesh.cli(&["agents", "show", "dead"]).ended(1);
+    }
+}
+
+#[test]
+fn a_missing_script_and_a_quoted_command_are_named_before_anything_starts() {
+    let mesh = Mesh::start();
+    for (command, cause) in [
+        (&["python3", "sever.py"][..], "cannot find the script"),
+        (&["python3 server.py"], "without quotes"),
+    ] {
+        let added = add(&mesh, "typo", command).ended(2);
+        assert!(added.stderr.contains(cause), "{added:?}");
     }
 }
 

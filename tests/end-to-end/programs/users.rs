@@ -104,6 +104,9 @@ fn a_process_is_told_what_its_client_can_do_and_may_ask_her_at_any_time() {
         got.contains(roots[0]["uri"].as_str().unwrap()) && !got.contains("/etc"),
         "{got}"
     );
+    // Her next window has another project.
+    let next = Session::open(&mesh.client_of(ADA), &able);
+    assert_ne!(next.call("page", &json!({})), ada.call("page", &json!({})));
     let unable = bob.call("ask", &json!({ "method": "elicitation/create" }));
     assert_has(unable, "-32601");
 

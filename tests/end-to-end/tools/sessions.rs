@@ -169,7 +169,9 @@ fn a_session_whose_state_the_server_has_lost_gets_404() {
         assert_eq!(call(&calling, json!({ "malformed": true })).status, 200);
         assert!(call(&calling, json!({})).text().contains("ran enable"));
         shop.sessions.lock().unwrap().clear();
-        assert_eq!(listing.rpc(path, "tools/list", &json!({})).status, 404);
+        // A list at `/mcp` is about all servers, so only a call to this one ends the session.
+        let listed = listing.rpc(path, "tools/list", &json!({}));
+        assert_eq!(listed.status, if path == SHOP { 404 } else { 200 });
         for client in [&calling, &calling, &listing] {
             assert_eq!(call(client, json!({})).status, 404, "{path}");
         }

@@ -32,7 +32,15 @@ fn visit(node: &Node, schema: &Json, path: &str, formats: Formats, errors: &mut 
     if let Some(types) = types(schema)
         && !types.iter().any(|kind| has_type(node, kind))
     {
-        return report(wrong_type(node, &types));
+        let message = wrong_type(node, &types);
+        // Quotes would not make a number a duration.
+        let example = schema.pointer("/examples/0").and_then(Json::as_str);
+        let example =
+            example.filter(|example| example.starts_with(|first: char| first.is_ascii_digit()));
+        return report(match example.zip(message.strip_suffix(QUOTE_TIP)) {
+            Some((example, message)) => format!("{message}; write it like `{example}`"),
+            None => message,
+        });
     }
     let allowed = choices(schema);
     if !allowed.is_empty() && !allowed.iter().any(|choice| node.text() == Some(choice)) {
@@ -179,6 +187,8 @@ fn has_type(node: &Node, kind: &str) -> bool {
     )
 }
 
+const QUOTE_TIP: &str = "; put it in quotes";
+
 fn wrong_type(node: &Node, types: &[&str]) -> String {
     let expected = types
         .iter()
@@ -197,7 +207,7 @@ fn wrong_type(node: &Node, types: &[&str]) -> String {
     let tip = if expected == "text"
         && !matches!(node.value, Value::List(_) | Value::Map(_) | Value::Null)
     {
-        "; put it in quotes"
+        QUOTE_TIP
     } else {
         ""
     };

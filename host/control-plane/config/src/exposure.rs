@@ -13,12 +13,13 @@ use crate::command_paths::SHELLS;
 use crate::folder::Card;
 use crate::layout::{AGENTS, KINDS, MESH_FILE, endings, mesh_file};
 use crate::paths::Environment;
-use crate::programs::SECRET_ENTRIES;
 use crate::walk::has_extension;
 
 /// How to fix each warning.
 pub const FIX: &str = "give the program only folders that are outside the mesh folder and the data \
     folder and contain neither, by absolute path; `--cwd` or `cwd` sets its working directory";
+/// The entries of a mesh folder with secrets, besides the files that its settings name.
+const SECRET_ENTRIES: [&str; 2] = ["secrets", ".git"];
 /// The variables that say where a program's code is.
 const CODE_PATHS: [&str; 4] = ["PATH", "PYTHONPATH", "NODE_PATH", "CLASSPATH"];
 
@@ -57,8 +58,7 @@ impl Folders<'_> {
         Some(match confinement.gap(program) {
             Some(gap) => format!("{exposure}, and {gap}"),
             None => format!(
-                "{exposure}; the program is kept from the mesh's files, and so cannot list that path \
-                 or create files directly in it"
+                "{exposure}. The program cannot list that path, so a file server may not work at all"
             ),
         })
     }

@@ -25,6 +25,7 @@ mod layout;
 pub mod mcp_settings;
 pub mod merge;
 pub mod mesh_file;
+pub mod mesh_files;
 pub mod mesh_id;
 pub mod oauth;
 pub mod owners;

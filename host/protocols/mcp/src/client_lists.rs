@@ -90,7 +90,7 @@ type ByClient = HashMap<String, (Arc<ClientLists>, Instant)>;
 impl SessionlessLists {
     pub(crate) fn of(&self, caller: &str, capabilities: &Object) -> Arc<ClientLists> {
         let capabilities = serde_json::to_string(capabilities).unwrap_or_default();
-        let key = crate::remote::digest(&[caller, &capabilities]);
+        let key = crate::digest::digest(&[caller, &capabilities]);
         let now = Instant::now();
         let mut all = self.0.lock();
         if !all.contains_key(&key) {

@@ -25,6 +25,7 @@ pub mod ask;
 mod backoff;
 pub mod catalog;
 mod client_lists;
+mod digest;
 pub mod endpoint;
 pub mod exchange_adapter;
 pub mod fault;

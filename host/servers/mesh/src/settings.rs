@@ -10,7 +10,7 @@ pub mod sidecars;
 
 use crate::deciders;
 use crate::listener::Addresses;
-use kgents_config::programs::MeshFiles;
+use kgents_config::mesh_files::MeshFiles;
 use kgents_config::{
     Config, Environment, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range,
 };

@@ -221,6 +221,10 @@ impl<'a> StdioProxy<'a> {
         if let Some(lost) = session.filter(|_| status == Some(StatusCode::NOT_FOUND))
             && self.reinitialize(&lost).await
         {
+            if let Some(notice) = state_lost(response, &body).await {
+                let notice = message::response(id.as_ref(), &Ok(notice));
+                return self.write_message(&notice).await;
+            }
             response = self.post(&headers, &body).await;
         } else if status == Some(StatusCode::BAD_REQUEST)
             && let Some(headers) = self.refreshed_headers(&headers, &body).await
@@ -430,4 +434,22 @@ impl<'a> StdioProxy<'a> {
         let _ = out.write_all(&line).await;
         let _ = out.flush().await;
     }
+}
+
+/// The result of a tool call whose server has lost the session's state. Repeating such a call in a new
+/// session could run it outside the transaction or page that it builds on.
+async fn state_lost(
+    refusal: Result<Response<Body>, ConnectError>,
+    request: &[u8],
+) -> Option<Object> {
+    let refusal = refusal.ok()?.into_body().collect().await.ok()?.to_bytes();
+    let is_lost = matches!(
+        Message::read(&refusal),
+        Ok(Message::Response { outcome: Err(fault), .. }) if fault.code == fault::SESSION_LOST
+    );
+    let is_call = matches!(Message::read(request), Ok(Message::Request { method, .. }) if method == "tools/call");
+    let text = "the call has not run, because the server has lost its state since your last call \
+        (repeat the call, after any steps that it builds on)";
+    let result = json!({ "content": [{ "type": "text", "text": text }], "isError": true });
+    (is_lost && is_call).then(|| Object::of(&result))
 }

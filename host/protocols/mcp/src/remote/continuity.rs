@@ -5,17 +5,14 @@
 //! its upstream session, that process remembers it, and later requests carry it in
 //! [`Client::upstream_sessions`]. A list leaves no state, so its result names none.
 
-use sha2::{Digest as _, Sha256};
 use tracing::debug;
 
 use super::session::Session;
 use super::{Remote, Server, delegated};
 use crate::ask::Client;
+use crate::digest::digest;
 use crate::fault::Fault;
 use crate::session_state::UpstreamSession;
-
-/// The length of a digest. It only tells sessions apart.
-const DIGEST_BYTES: usize = 12;
 
 impl Remote {
     /// Names the one chain of callers that this client serves. Each chain has sessions of its own.
@@ -24,14 +21,6 @@ impl Remote {
         self.0.sessions.chain.get_or_init(|| chain.to_owned());
         self
     }
-}
-
-/// A short digest that is the same in every process and version.
-pub(crate) fn digest(parts: &[&str]) -> String {
-    let hash = parts.iter().fold(Sha256::new(), |hash, part| {
-        hash.chain_update(part).chain_update([0])
-    });
-    hex::encode(hash.finalize().get(..DIGEST_BYTES).unwrap_or_default())
 }
 
 /// Names a client's session, if the client tracks sessions and the server has them.

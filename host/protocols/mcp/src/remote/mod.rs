@@ -35,7 +35,6 @@ use crate::message::{Id, Message};
 use crate::object::Object;
 use crate::session_files::SessionFiles;
 
-pub(crate) use continuity::digest;
 pub use http_transport::{Http, HttpWire, Sending, reporting_keep_alives};
 
 /// The timeout for era detection and for messages that expect no response.

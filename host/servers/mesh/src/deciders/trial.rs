@@ -32,7 +32,7 @@ impl Trial {
     ///
     /// # Errors
     /// Names the key of the first unusable replacement, and the cause.
-    pub fn run(&mut self, dir: &Path, mesh: &MeshFile, state: &State) -> Result<(), String> {
+    pub(crate) fn run(&mut self, dir: &Path, mesh: &MeshFile, state: &State) -> Result<(), String> {
         let replacements = read_new(dir, mesh, state).map_err(|error| format!("{error:#}"))?;
         if let Some(last) = &self.0
             && last.replacements == replacements

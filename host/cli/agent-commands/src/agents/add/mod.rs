@@ -376,6 +376,26 @@ fn program(program: &Path, args: &AddArgs, dir: &Path) -> Result<Item, Failure> 
                 .hint("pass secrets with --env NAME=VALUE"),
         );
     }
+    if program.to_string_lossy().contains(' ') && !dir.join(program).exists() {
+        let message = format!("cannot find the program `{}`", program.display());
+        return Err(usage(message).hint("pass the program and its arguments without quotes"));
+    }
+    let name = program.file_name().unwrap_or_default().to_string_lossy();
+    let is_interpreter = name.starts_with("python") || name == "node";
+    let script = args
+        .arguments
+        .first()
+        .filter(|_| is_interpreter && args.cwd.is_none());
+    let is_missing = |script: &&String| {
+        let path = dir.join(script);
+        walk::has_extension(&path, &["py", "js", "mjs"])
+            && !script.starts_with('-')
+            && !path.exists()
+    };
+    if let Some(script) = script.filter(is_missing) {
+        let message = format!("cannot find the script `{}`", dir.join(script).display());
+        return Err(usage(message).hint("correct its path, or pass its folder with --cwd"));
+    }
     let is_path = program.components().count() > 1;
     let program = if is_path {
         dir.join(program)

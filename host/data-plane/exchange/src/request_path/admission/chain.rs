@@ -9,6 +9,7 @@ use kgents_directory::Agent;
 use kgents_ports::delegation::{CallGuard, Callee, Delegation, End, Flags, Hop, Invalid, Role};
 use kgents_ports::{Action, DependsOn, PolicyDecision, PolicyRequest, Resource, bug};
 use kgents_types::audit::ActionType;
+use kgents_types::caller::PrincipalKind;
 use kgents_types::{Call, Failure, FailureKind};
 
 /// A call's place in its chain of callers.
@@ -81,7 +82,9 @@ pub(super) fn check(
     {
         return Err(ended(end));
     }
-    if needs_act_alone(link.presented, link.is_enforced(delegation))? {
+    let caller = hop.callers.last().filter(|caller| caller.is_identified());
+    let is_user = caller.is_some_and(|caller| caller.kind() == PrincipalKind::User);
+    if needs_act_alone(link.presented, link.is_enforced(delegation), is_user)? {
         check_lone_agent(authorizer, link).map_err(|lone| {
             let failure = Invalid::Ended.failure();
             let hints = [failure.hint.clone(), lone.failure.hint];
@@ -201,7 +204,11 @@ pub(crate) fn issue_token(
 
 /// Decides about a chain that was not accepted. Returns whether the call is background work, which
 /// runs as the agent's own only with `act-alone`.
-fn needs_act_alone(presented: &Presented, is_enforced: bool) -> Result<bool, Refusal> {
+fn needs_act_alone(
+    presented: &Presented,
+    is_enforced: bool,
+    is_user: bool,
+) -> Result<bool, Refusal> {
     let end = presented.ended.as_ref().map(|ended| ended.end);
     if let Some(end @ (End::Stopped | End::Cancelled)) = end {
         return Err(ended(end));
@@ -221,6 +228,10 @@ fn needs_act_alone(presented: &Presented, is_enforced: bool) -> Result<bool, Ref
         .is_some_and(|ended| ended.has_user_limit);
     if has_user_limit && invalid != Invalid::Ended {
         return Err(invalid_chain(invalid));
+    }
+    // Only agents get chains, so a user's unknown one is another mesh's. Her call begins a request.
+    if is_user && invalid == Invalid::Ended && end.is_none() {
+        return Ok(false);
     }
     if !is_enforced && !flags.is_some_and(|flags| flags.is_strict) {
         return Ok(false);

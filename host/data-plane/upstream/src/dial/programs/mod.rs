@@ -127,6 +127,7 @@ impl ProgramServer {
             told: user_client::capabilities(client),
             remote: self.remote.of_same_program(Arc::new(transport.clone())),
             transport,
+            rooted_for: std::sync::OnceLock::new(),
             suspended: Mutex::default(),
             usage: Mutex::new(Usage {
                 requests: 0,

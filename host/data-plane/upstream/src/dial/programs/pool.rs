@@ -142,7 +142,10 @@ impl ProcessPool {
     /// Frees what the processes hold for a session that has ended.
     pub fn release(&self, session: &str) {
         use kgents_mcp::Service as _;
-        self.remove(|process| matches!(&process.owner, Owner::Session(key) if key == session));
+        self.remove(|process| {
+            matches!(&process.owner, Owner::Session(key) if key == session)
+                || process.rooted_for.get().is_some_and(|key| key == session)
+        });
         let running = self.running.lock().clone();
         for process in running {
             process.remote.release(session, &[]);

@@ -7,7 +7,7 @@ use kgents_mcp::remote::{PROBE, Remote};
 use kgents_mcp::{Ask, Service as _};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -25,6 +25,8 @@ pub(super) struct Process {
     pub transport: StdioTransport,
     pub remote: Remote,
     pub usage: Mutex<Usage>,
+    /// The session whose roots have narrowed its folders, so that it no longer suits others.
+    pub rooted_for: OnceLock<String>,
     /// The `requestState` of its latest requests that wait for their client's input.
     pub suspended: Mutex<VecDeque<String>>,
 }

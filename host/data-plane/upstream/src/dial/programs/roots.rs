@@ -9,8 +9,9 @@ use url::Url;
 const RESPONSES: &str = "inputResponses";
 
 /// Removes the roots in a request's input that are on this machine, and in none of the paths that
-/// `given` lists.
-pub(super) fn filter(params: &mut Object, given: impl Fn() -> Vec<PathBuf>) {
+/// `given` lists. Returns whether a root is left that lies in one of those paths.
+pub(super) fn filter(params: &mut Object, given: impl Fn() -> Vec<PathBuf>) -> bool {
+    let mut narrows = false;
     let mut responses = params.object(RESPONSES);
     let keys: Vec<String> = responses.iter().map(|(key, _)| key.to_owned()).collect();
     for key in keys {
@@ -23,10 +24,16 @@ pub(super) fn filter(params: &mut Object, given: impl Fn() -> Vec<PathBuf>) {
         let offered = roots.len();
         roots.retain(|root| root.text("uri").is_some_and(|uri| may_pass(&uri, &given)));
         tracing::debug!(offered, passed = roots.len(), "filtered a client's roots");
+        let is_local = |uri: String| !may_pass(&uri, &[]);
+        narrows |= roots
+            .iter()
+            .filter_map(|root| root.text("uri"))
+            .any(is_local);
         response.set("roots", &roots);
         responses.set(&key, &response);
         params.set(RESPONSES, &responses);
     }
+    narrows
 }
 
 fn may_pass(uri: &str, given: &[PathBuf]) -> bool {

@@ -31,7 +31,14 @@ impl Service for UserClient {
     fn answer(&self, mut ask: Ask) -> Events {
         let server = &self.server;
         let paths = || server.pool.site(&server.name, None).paths(&server.program);
-        roots::filter(&mut ask.params, || paths().served);
+        if roots::filter(&mut ask.params, || paths().served)
+            && !self.is_delegated
+            && let Some(process) = self.find(&server.pool.lock(), &ask)
+        {
+            process
+                .rooted_for
+                .get_or_init(|| ask.client.session.clone());
+        }
         if ask.client.has_ended {
             server.pool.release(&ask.client.session);
         }
@@ -129,7 +136,13 @@ impl UserClient {
         let used = key.and_then(|key| self.server.pool.sessions.get(&key));
         let wanted = (!self.is_delegated).then(|| capabilities(&ask.client));
         let fitting = || {
-            let described = hers().map(|one| (one, &one.told, one.usage.lock().last));
+            let suits = |one: &&Arc<Process>| {
+                let session = one.rooted_for.get();
+                self.is_delegated || session.is_none_or(|session| *session == ask.client.session)
+            };
+            let described = hers()
+                .filter(suits)
+                .map(|one| (one, &one.told, one.usage.lock().last));
             pick(described, wanted.as_ref())
         };
         let found = hers().find(|one| Some(one.id) == used).or_else(fitting);
