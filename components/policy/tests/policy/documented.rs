@@ -42,6 +42,7 @@ context.replicas > 5 | Reflex:a scale a replicas=5 | Reflex:a scale a replicas=6
 "agents-propose-examples" | Agent:a propose Mesh:m target=RoutingExamples/a | Agent:a propose Mesh:m target=Policy/a
 "two-tools" | eve+support invoke memory tool=search_nodes args={} | eve+support invoke memory tool=read_graph args={}
 "two-tools" | eve+support list memory | eve+support invoke memory uri=memory://graph
+skill://payroll/* | eve invoke docs uri=skill://travel/SKILL.md | eve invoke docs uri=skill://payroll/SKILL.md
 "no-deletes" | eve invoke memory tool=read_graph args={} | eve invoke memory tool=delete_entities args={}
 "read-only-tools" | eve+auditors invoke files tool=a annotations=readOnlyHint args={} | eve+auditors invoke files tool=a annotations=openWorldHint args={}
 "small-transfers" | eve invoke bank tool=transfer args={"order":{"amount":99.5}} | eve invoke bank tool=transfer args={"order":{"amount":100.01}}
