@@ -27,7 +27,7 @@ const PROJECT_FILES: [&str; 6] = [
 /// The flags with which such a tool is told of another folder.
 const PROJECT_FLAGS: [&str; 4] = ["--directory", "--project", "--prefix", "--manifest-path"];
 
-/// What the argument `.` means.
+/// The folder that the argument `.` resolves to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Dot {
     /// The folder in which the command was typed.

@@ -46,7 +46,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(super) struct StdioTransport(Arc<Supervisor>);
 
-/// What a transport starts, and for whom.
+/// The configuration of a transport's process.
 pub(super) struct Launch {
     /// The server's name.
     pub name: String,
@@ -73,7 +73,7 @@ struct Supervisor {
 #[derive(Clone)]
 struct Latest {
     pending: Arc<PendingRequests>,
-    /// What this process has printed. [`Launch::output`] mixes all processes of the server.
+    /// This process's stderr. [`Launch::output`] mixes all processes of the server.
     output: Arc<LastOutput>,
     /// Whether it only finishes its calls.
     is_stopping: bool,

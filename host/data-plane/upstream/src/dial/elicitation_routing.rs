@@ -17,7 +17,7 @@ pub(super) struct Call {
     pub caller: String,
     /// When it began.
     pub at: Instant,
-    /// What its client can do.
+    /// The client's MCP capabilities.
     pub capabilities: Object,
 }
 

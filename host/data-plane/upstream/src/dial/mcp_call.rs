@@ -242,7 +242,7 @@ impl UpstreamClient {
         message_to_tool_call::answer(service.as_ref(), &offer, message, context).await
     }
 
-    /// What answers a caller: `remote`, or else her own process of a program.
+    /// Returns the caller's client of a local server, or `remote` for any other server.
     fn service(
         &self,
         agent: &Agent,

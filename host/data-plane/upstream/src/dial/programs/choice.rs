@@ -53,7 +53,7 @@ impl Owner {
     }
 }
 
-/// What a client can do, in a form that can be compared.
+/// A client's MCP capabilities, normalized for comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Capabilities(Map<String, Value>);
 

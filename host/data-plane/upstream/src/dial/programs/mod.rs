@@ -53,7 +53,7 @@ pub(super) struct ProgramServer {
     transport: StdioTransport,
     /// Its client.
     pub remote: Remote,
-    /// What it is told of its client.
+    /// The client capabilities that it is initialized with.
     told: Client,
     /// Set when the server is removed or reconfigured.
     is_replaced: AtomicBool,

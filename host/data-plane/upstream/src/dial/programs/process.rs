@@ -20,7 +20,7 @@ pub(super) struct Process {
     /// The [`super::ProgramServer::id`] of its server.
     pub server: u64,
     pub owner: Owner,
-    /// What it was told that its client can do.
+    /// The client capabilities that it was initialized with.
     pub told: Capabilities,
     pub transport: StdioTransport,
     pub remote: Remote,

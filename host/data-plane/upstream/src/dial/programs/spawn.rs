@@ -145,7 +145,11 @@ impl Site {
         create_private(&work)?;
         create_private(&home)?;
         if let Some(user) = &self.user {
-            std::fs::write(own.join(USER_FILE), user)?;
+            // A rewrite that a full disk or a kill cuts short would hide her files from an erasure.
+            let file = own.join(USER_FILE);
+            if !std::fs::read_to_string(&file).is_ok_and(|known| known == *user) {
+                std::fs::write(file, user)?;
+            }
         }
         if program.cwd.is_none() {
             command.current_dir(&work);

@@ -11,7 +11,7 @@ use serde_json::Value;
 /// The length of a catalog's text in messages.
 const SHOWN_CHARS_MAX: usize = 120;
 
-/// What an entry describes.
+/// The type of a catalog entry.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Kind {
     Agent,
